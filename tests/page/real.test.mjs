@@ -313,7 +313,9 @@ test('a replica is not forgotten while it replicates, and a timed rule keeps its
   await page.getByRole('main').getByText('prefer not for another').waitFor()
   await page.getByRole('button', { name: 'Promotion rule' }).click()
   assert.match(await dialog.getByLabel('Duration').inputValue(), /^1h(29|30)m/)
-  await dialog.getByRole('button', { name: 'Cancel' }).click()
+  // With this rule, a failover to the server would be followed by a switchover.
+  await dialog.getByRole('combobox').selectOption('neutral')
+  await confirm('Set rule')
 })
 
 /** Sends SQL to a server as the harness's root, and leaves the session open. @param {string} address @param {string} sql */
