@@ -27,6 +27,10 @@ use crate::{
         replacement,
         succession::commits_hang,
     },
+    replicated::{
+        Job, JobKind,
+        operation::{Operation, OperationStatus},
+    },
     step::{Action, ServerCommand, SourceOptions, Step, position::order},
     structure::{Member, desired::waits_without_ackers},
 };
@@ -41,6 +45,8 @@ use quorate_model::{
 const SHORT_RETRY_S: u64 = 2;
 /// A receiver that gets nothing for this long, while a commit waits for it, is restarted.
 pub(super) const UNANSWERED_MS: u64 = 2_000;
+/// How long a stop can take effect after its step has failed. A receiver on a full disk looks up once a minute.
+const LATE_STOP_MS: u64 = 120_000;
 /// The error for a wrong password. A locked account has another one.
 const ACCESS_DENIED: u32 = 1045;
 
@@ -250,6 +256,39 @@ pub(super) fn out_of_retries(cx: &Context<'_>) -> Vec<Finding> {
         start(cx, (member, facts), Action::Reconnect { channel: channel.name.clone(), only_start: true })
     };
     cx.members().filter_map(finding).collect()
+}
+
+/// Finds receivers that Quorate meant to restart, and has only stopped. If the stop hangs, as on a full disk, the step ends
+/// without the start, and the stop takes effect later.
+pub(super) fn half_restarted(cx: &Context<'_>) -> Vec<Finding> {
+    let finding = |(member, facts): (&Member, &ServerFacts)| {
+        let [channel] = &facts.channels[..] else { return None };
+        let is_due = channel.receiver == Receiver::Stopped
+            && channel.applier_running
+            && !channel.has_until_condition
+            && !restart_may_repeat(channel)
+            && !cx.cluster.desired.stopped.contains_key(&member.server)
+            && has_failed_to_restart(cx, member);
+        is_due.then_some(())?;
+        start(cx, (member, facts), Action::Reconnect { channel: channel.name.clone(), only_start: true })
+    };
+    cx.members().filter_map(finding).collect()
+}
+
+/// Returns whether a rule, or an operation that switches the replica side of semi-sync, has just failed on a member.
+fn has_failed_to_restart(cx: &Context<'_>, member: &Member) -> bool {
+    let has_failed = |operation: &Operation| {
+        let switches = |job: &Job| {
+            job.server == member.server
+                && matches!(job.kind, JobKind::Tend { command: ServerCommand::Acknowledge { .. }, .. })
+        };
+        operation.ended_ms.is_some_and(|at_ms| cx.state.log_time_ms < at_ms + LATE_STOP_MS)
+            && matches!(&operation.status, OperationStatus::Unfinished { left, .. } if left.iter().any(|it| it.0 == member.server))
+            && operation.stages.iter().flatten().any(switches)
+    };
+    let by_rule = cx.history.failed_restarts.get(&member.address.to_string());
+    by_rule.is_some_and(|at_ms| cx.view.now_ms < at_ms + LATE_STOP_MS)
+        || cx.state.operations.values().any(has_failed)
 }
 
 /// Finds receivers whose stored password the source denies, as after a rotation. The step first tries the configured account.

@@ -90,11 +90,14 @@ impl Memory {
     /// Records how an intent ended. Returns the failure if it is the first one for this subject, or if the
     /// situation has changed and the failure has a cause that was not reported yet.
     pub fn record_outcome(&mut self, key: &Key, outcome: Outcome, now_ms: u64) -> Option<Failure> {
-        let attempts = match &key.cluster {
-            Some(id) => &mut self.clusters.get_mut(id)?.attempts,
-            None => &mut self.group,
+        let (attempts, history) = match &key.cluster {
+            Some(id) => self.clusters.get_mut(id).map(|it| (&mut it.attempts, Some(&mut it.history)))?,
+            None => (&mut self.group, None),
         };
         let (pacing, subjects) = attempts.by_rule.get_mut(key.rule)?;
+        if let (Some(history), Outcome::Failed(_), true) = (history, &outcome, pacing.restarts_receiver) {
+            history.failed_restarts.insert(key.subject.clone(), now_ms);
+        }
         let attempt = subjects.get_mut(&key.subject)?;
         attempt.is_running = false;
         if !matches!(outcome, Outcome::Answered(_)) {
@@ -234,6 +237,8 @@ pub(super) struct History {
     pub unreachable: BTreeSet<ServerId>,
     /// See [`Memory::note_hung_up`].
     pub hung_up: Vec<ServerId>,
+    /// When a rule has last failed to restart a receiver, by the address of its server.
+    pub failed_restarts: BTreeMap<String, u64>,
     /// The members that were seen down during this term.
     pub seen_down: BTreeSet<ServerId>,
     /// The members that were already down when the primary was last seen writable.

@@ -67,6 +67,8 @@ pub(super) struct Pacing {
     /// How many subjects of one cluster are worked on at a time.
     pub max_concurrent: usize,
     pub report: Report,
+    /// Whether its task stops a connected receiver and starts it again.
+    pub restarts_receiver: bool,
 }
 
 impl Pacing {
@@ -79,6 +81,7 @@ impl Pacing {
             recheck_ms: 500,
             max_concurrent: usize::MAX,
             report: Report::Info,
+            restarts_receiver: false,
         }
     }
 
@@ -303,6 +306,10 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
         dead_connections::out_of_retries,
     ),
     Rule::repairs(
+        Pacing::repair("finish the restart of a receiver").after(GRACE_MS).backoff(2_000, 8_000),
+        dead_connections::half_restarted,
+    ),
+    Rule::repairs(
         Pacing::repair("renew a replica's denied password").after(GRACE_MS).backoff(2_000, 60_000),
         dead_connections::denied,
     ),
@@ -322,6 +329,7 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
     Rule::restarts(
         Pacing {
             report: Report::Warning,
+            restarts_receiver: true,
             ..Pacing::repair("restart a receiver that commits wait for").backoff(5_000, u64::MAX)
         },
         dead_connections::awaited,
@@ -393,7 +401,11 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
         dead_connections::suspect,
     ),
     Rule::repairs(
-        Pacing { recheck_ms: 15_000, ..Pacing::repair("reconnect a replica").backoff(15_000, 60_000) },
+        Pacing {
+            recheck_ms: 15_000,
+            restarts_receiver: true,
+            ..Pacing::repair("reconnect a replica").backoff(15_000, 60_000)
+        },
         dead_connections::find,
     )
     .then(dead_connections::confirm),

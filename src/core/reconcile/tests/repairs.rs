@@ -7,7 +7,8 @@ use super::{
 use crate::{
     analysis::{Code, receiver::ReceiverIdle},
     replicated::{
-        Change, Command, Ending, RecoveryKind, StepRecord,
+        Change, Command, Ending, Job, JobKind, RecoveryKind, StepRecord,
+        operation::{Operation, OperationStatus},
         recovery::{PassedOver, Revoked, StepResult, Undo},
         state::Rule,
     },
@@ -139,6 +140,32 @@ pub(crate) fn out_of_retries(w: &mut World) {
     (channel.receiver, channel.receiver_error) = (Receiver::Stopped, Some((2003, String::new())));
 }
 
+/// Leaves the receiver of replica 3 stopped by an operation that has got no answer.
+fn half_restarted(w: &mut World) {
+    w.facts(3).channels[0].receiver = Receiver::Stopped;
+    let command = crate::step::ServerCommand::Acknowledge { channel: String::new(), on: false };
+    let operation = Operation {
+        id: 9,
+        cluster: w.cluster().id.clone(),
+        description: String::new(),
+        stages: vec![vec![Job { server: id(3), kind: JobKind::Tend { command, back: None } }]],
+        through: [].into(),
+        drained: [].into(),
+        each: true,
+        agreed: Vec::new(),
+        across_datacenters: None,
+        stage: 1,
+        status: OperationStatus::Unfinished { why: String::new(), left: vec![(id(3), "no answer".into())] },
+        by: String::new(),
+        owner: (1, 1),
+        steps: Vec::new(),
+        started_ms: 0,
+        started_wall_ms: 0,
+        ended_ms: Some(w.state.log_time_ms),
+    };
+    w.state.operations.insert(9, operation);
+}
+
 fn denied(w: &mut World, error: u32) {
     let channel = &mut w.facts(3).channels[0];
     (channel.receiver, channel.receiver_error) = (Receiver::Connecting, Some((error, String::new())));
@@ -248,6 +275,15 @@ pub const TABLES: &[Table] = &[
         ("its stop is on record", |w| { out_of_retries(w); w.cluster().desired.stopped.entry(id(3)).or_default().receiver = true }, NOTHING),
         ("it is in downtime", |w| { out_of_retries(w); w.downtime(3) }, NOTHING),
         ("a failed candidate has not been compared", |w| { stopped_by_failed_failover(w); out_of_retries(w) }, NOTHING),
+    ]),
+    ("finish the restart of a receiver", &[
+        ("switching semi-sync has timed out", half_restarted, "Reconnect"),
+        ("reconnecting has timed out", |w| { half_restarted(w); w.state.operations.clear(); w.history.failed_restarts.insert("db3:3306".into(), NOW_MS); }, "Reconnect"),
+        ("someone else has stopped it", |w| { half_restarted(w); w.state.operations.clear() }, NOTHING),
+        ("that was long ago", |w| { half_restarted(w); w.state.log_time_ms += 120_000 }, NOTHING),
+        ("its SQL thread is stopped too", |w| { half_restarted(w); w.facts(3).channels[0].applier_running = false }, NOTHING),
+        ("its stop is on record", |w| { half_restarted(w); w.cluster().desired.stopped.entry(id(3)).or_default().receiver = true }, NOTHING),
+        ("it is in downtime", |w| { half_restarted(w); w.downtime(3) }, NOTHING),
     ]),
     ("rejoin a server", &[
         ("it is fenced", |w| drop(w.state.rejoin_tasks.insert(7, samples::rejoin_task(3))), "Rejoin"),
