@@ -279,8 +279,10 @@ impl Donor<'_> {
         inputs: &DecisionInputs,
         candidate: &Candidate<'_>,
     ) -> Result<(), UnusableDonor> {
-        self.check(cluster, recovery, inputs, candidate)?;
+        let errant = self.check(cluster, recovery, inputs, candidate)?;
         match &self.channel.applier_error {
+            // It would ask for every GTID that it lacks, and nothing on this path makes it skip any.
+            _ if candidate.channel.by_gtid && !errant.is_empty() => Err(UnusableDonor::Errant(errant)),
             Some((number, _)) => Err(UnusableDonor::ApplierFailed(*number)),
             None if self.channel.delay_s > 0 => Err(UnusableDonor::Delayed),
             None => Ok(()),

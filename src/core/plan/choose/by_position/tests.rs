@@ -128,6 +128,19 @@ fn a_replica_that_would_send_its_errant_transaction_is_no_donor() {
 }
 
 #[test]
+fn a_mysql_candidate_by_gtid_does_not_fetch_from_a_replica_with_errant_transactions() {
+    let made = decision(|_, recovery, inputs| {
+        recovery.to = Some(id(2));
+        let shared = samples::set(&format!("{}:1-9", id(1)));
+        inputs.old_primary = Some(shared.clone());
+        inputs.facts.values_mut().for_each(|it| (it.gtid_on, it.executed) = (true, shared.clone()));
+        inputs.facts.get_mut(&id(2)).unwrap().channels[0].by_gtid = true;
+        inputs.facts.get_mut(&id(4)).unwrap().executed.merge(&samples::set(&format!("{}:1", id(4))));
+    });
+    assert_eq!(made.unwrap().special.by_position.unwrap().donor.unwrap().target.server, id(3));
+}
+
+#[test]
 fn of_two_equal_replicas_the_one_without_errant_transactions_is_promoted() {
     let made = decision_on(Flavor::MariaDb, |_, _, inputs| {
         let furthest = inputs.facts[&id(4)].channels[0].clone();
