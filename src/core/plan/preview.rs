@@ -89,7 +89,7 @@ pub fn semi_sync(cluster: &Cluster) -> Option<(u32, Vec<ServerId>)> {
     }
 }
 
-/// What an operator accepts with a plan, apart from its steps. None of it changes by itself under load.
+/// The risks that an operator accepts by confirming a plan. They are part of its hash, so ordinary writes must not change them.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Risks {
     pub is_unprotected: bool,

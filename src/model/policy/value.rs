@@ -1,7 +1,7 @@
 //! Reads the value of one policy key.
 
-/// Parses a value as people type it. JSON is kept, a duration is converted to the unit in the key's name, and a word becomes
-/// a string.
+/// Converts the VALUE of `KEY=VALUE` to JSON. Valid JSON is kept. For a key that ends in `_ms` or `_s`, a duration such as `3s`
+/// becomes a number in that unit. Any other word becomes a string.
 pub fn parse_value(key: &str, text: &str) -> Result<serde_json::Value, String> {
     let text = text.trim();
     let ms = || {
