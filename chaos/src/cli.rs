@@ -23,7 +23,6 @@ use crate::{
     process,
     product::Build,
     report::{self, ReportArgs},
-    reseed,
     run_dir::{self, RunDir},
     scenario::Scenario,
     selftest,
@@ -92,11 +91,11 @@ enum ChaosCommand {
     Report(ReportArgs),
     /// Start servers and Quorate nodes, print commands to try, and wait for Ctrl-C
     Up(EnvArgs),
-    /// Demonstrate a switchover, a failover and a reseed
+    /// Demonstrate that an application loses no row in a switchover and a partition
     Demo {
         #[command(flatten)]
         stage: EnvArgs,
-        /// Leave everything running at the end, until Ctrl-C
+        /// Stay on loopback, where a crash replaces the partition, and keep running until Ctrl-C
         #[arg(long)]
         keep: bool,
         /// Only install the server that the demo needs. This needs no Quorate binary.
@@ -254,11 +253,15 @@ fn dispatch(verb: ChaosCommand) -> Result<u8> {
             run_interruptible(&run, demo.up(&run)).map(|()| 0)
         }
         ChaosCommand::Demo { stage, fetch_only: true, .. } => {
-            let flavor = stage.flavor.unwrap_or(Flavor::Mysql);
-            prepare(&[flavor], false)?;
-            reseed::install_tools(flavor).map(|_| 0)
+            prepare(&[stage.flavor.unwrap_or(Flavor::Mysql)], true).map(|()| 0)
         }
         ChaosCommand::Demo { stage: env_args, keep, .. } => {
+            if !keep && !reexec::is_inside() {
+                // Nothing can be built or downloaded inside the namespace.
+                env_args.build.make()?;
+                prepare(&[env_args.flavor.unwrap_or(Flavor::Mysql)], true)?;
+                println!("The partition is {}. A crash replaces it.", enter_namespace()?);
+            }
             let (demo, run) = prepare_demo(&env_args)?;
             run_interruptible(&run, demo.demo(&run, keep)).map(|()| 0)
         }
@@ -291,7 +294,7 @@ fn dispatch(verb: ChaosCommand) -> Result<u8> {
 
 /// Builds the binary and installs the servers for `up`, `demo`, `cost` and `load`.
 fn prepare_demo(args: &EnvArgs) -> Result<(Demo, RunDir)> {
-    let product = args.build.make()?;
+    let product = if reexec::is_inside() { args.build.existing() } else { args.build.make() }?;
     let flavor = args.flavor.unwrap_or(Flavor::Mysql);
     prepare(&[flavor], false)?;
     Ok((Demo { flavor, nodes: args.nodes, shape: args.shape(), product }, RunDir::create(false)?))

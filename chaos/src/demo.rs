@@ -4,13 +4,12 @@ use crate::{
     certificates::{self, CertFiles},
     evidence_level::EvidenceLevel,
     flavor::Flavor,
-    gather, install,
-    net::Net,
+    install,
+    net::{Net, firewall::Cut, reexec},
     node::NodeSpec,
     product::Product,
-    proxy_app::{App, Proxy},
+    proxy_app::{App, AppWrite, Proxy},
     record::{Outcome, Record},
-    reseed::{self, DatabaseHosts},
     run_dir::RunDir,
     server::{Server, options::Tls},
     sql::APP,
@@ -19,11 +18,14 @@ use crate::{
     wait,
 };
 use anyhow::{Context, Result};
+use std::collections::BTreeSet;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 /// The name of the run, with which its directories begin.
 const NAME: &str = "demo";
+/// The alias of the demo's cluster.
+const CLUSTER: &str = "orders";
 
 /// The parameters of `up` and `demo`.
 pub struct Demo {
@@ -42,21 +44,14 @@ impl Demo {
         run_dir: &'a RunDir,
         install: &'a install::Install,
         net: &'a Net,
-        database_hosts: Option<DatabaseHosts>,
+        shape: TopologySpec,
     ) -> Result<TestEnv<'a>> {
         let mut record = Record::begin(NAME, self.flavor, self.nodes, 1, 1);
-        let mut shape = self.shape.clone();
-        // The demo has the recommended setup, whereas `up` has what its options say.
-        if database_hosts.is_some() {
-            shape.enable_semi_sync();
-            shape.add_option_per_server("`quorate init` sets it", |_| "--binlog-format=ROW".into());
-            reseed::add_server_options(self.flavor, &mut shape);
-        }
         let setup = Setup {
             run_dir,
             install,
             net,
-            node_spec: NodeSpec { http: true, database_hosts, ..NodeSpec::plain(&self.product) },
+            node_spec: NodeSpec { http: true, ..NodeSpec::plain(&self.product) },
             shape,
             nodes: self.nodes,
             name: NAME.into(),
@@ -71,14 +66,14 @@ impl Demo {
     /// Starts everything, prints the commands to try, and waits to be interrupted.
     pub async fn up(&self, run_dir: &RunDir) -> Result<()> {
         let (install, net) = (install::ensure(self.flavor)?, Net::loopback());
-        let env = self.start_env(run_dir, &install, &net, None).await?;
+        let env = self.start_env(run_dir, &install, &net, self.shape.clone()).await?;
         self.leave_running(&env).await
     }
 
-    /// Runs a switchover, a failover and a reseed, and prints what happens.
+    /// Lets an application write through a switchover and a failover, and then looks for its rows on every server.
     pub async fn demo(&self, run_dir: &RunDir, keep: bool) -> Result<()> {
-        let (install, net) = (install::ensure(self.flavor)?, Net::loopback());
-        let hosts = DatabaseHosts::create(run_dir, NAME, self.flavor)?;
+        let install = install::ensure(self.flavor)?;
+        let net = if reexec::is_inside() { Net::namespaces()? } else { Net::loopback() };
         print_heading(&format!(
             "Starting {} Quorate nodes and a {} {} cluster with semi-sync: one primary, {} replicas.",
             self.nodes,
@@ -86,44 +81,38 @@ impl Demo {
             install.release,
             self.shape.replicas + self.shape.second_tier_replicas
         ));
-        let mut env = self.start_env(run_dir, &install, &net, Some(hosts.clone())).await?;
-        hosts.prepare(&env).await?;
-        if self.flavor == Flavor::Mariadb {
-            // `quorate init` has this optional grant, without which the protection stays conditional. A root account
-            // for other hosts has the same effect.
-            let statements =
-                ["GRANT SELECT ON mysql.* TO quorate", "RENAME USER root@'%' TO root@'127.0.0.1'"];
-            env.primary().admin(&statements).await?;
-        }
+        let mut shape = self.shape.clone();
+        shape.enable_semi_sync();
+        shape.add_option_per_server("`quorate init` sets it", |_| "--binlog-format=ROW".into());
+        let mut env = self.start_env(run_dir, &install, &net, shape).await?;
+        env.primary().admin(recommended_accounts(self.flavor)).await?;
+        env.group.json(&["alias", &env.primary().address(), CLUSTER]).await?;
         Proxy::grant_checks(&env, APP).await?;
         let proxy = Proxy::start_moving_sessions(&env, "proxy", &[APP]).await?;
         let app = App::start(&env, &proxy).await?;
         print_heading(
-            "The topology as Quorate sees it. An application writes through\n   `quorate proxy`, which moves its sessions to each new primary.",
+            "An application inserts rows through `quorate proxy`, and keeps a ledger of\n   those that were confirmed.",
         );
-        self.print(&env, &["topology", &env.primary().address()]).await?;
+        self.print(&env, &["topology", CLUSTER]).await?;
         self.switch_over(&mut env, &proxy, &app).await?;
         let old = env.primary();
-        self.fail_over(&mut env, &app).await?;
-        // Two cores cannot apply the writes of the application on all servers and catch up with them too.
-        drop(app);
-        self.rebuild(&mut env, &hosts, &old).await?;
-        for violation in &env.record.violations {
-            println!("  VIOLATION: {violation}");
-        }
+        let partition = self.fail_over(&mut env, &app).await?;
+        self.bring_back(&mut env, &old, partition).await?;
+        compare_ledger(&mut env, &app.finish().await).await?;
+        let violations = &env.record.violations;
+        anyhow::ensure!(violations.is_empty(), "the demo has failed:\n{}", violations.join("\n"));
         if keep {
             return self.leave_running(&env).await;
         }
         print_heading("Done. All servers and nodes are stopped and removed.");
-        anyhow::ensure!(env.record.violations.is_empty(), "the demo ended with violations");
         Ok(())
     }
 
     async fn switch_over(&self, env: &mut TestEnv<'_>, proxy: &Proxy, app: &App) -> Result<()> {
-        let (cluster, next) = (env.primary().address(), env.topology.server(2));
+        let next = env.topology.server(2);
         print_heading(&format!("A planned switchover to {}, under load.", next.address()));
         let since = Instant::now();
-        self.print(env, &["switchover", &cluster, "--to", &next.address()]).await?;
+        self.print(env, &["switchover", CLUSTER, "--to", &next.address()]).await?;
         app.wait_writes(next.server_id(), since).await?;
         env.primary = next.number;
         print_heading(&format!("The application saw {}.", app.summary(since)));
@@ -135,66 +124,55 @@ impl Demo {
         env.group.wait_settled(&next.address(), env.topology.servers.len()).await
     }
 
-    async fn fail_over(&self, env: &mut TestEnv<'_>, app: &App) -> Result<()> {
+    /// Cuts the primary off, or kills it if the hosts share loopback. Returns the partition.
+    async fn fail_over(&self, env: &mut TestEnv<'_>, app: &App) -> Result<Option<Cut>> {
         let old = env.primary();
-        print_heading(&format!("Killing the primary {} (kill -9).", old.address()));
-        let newest = env.group.events().await?.iter().filter_map(|e| e["index"].as_u64()).max().unwrap_or(0);
-        let from = (newest + 1).to_string();
-        let follow = self.command(env, &["events", "--follow", "--from", &from]).stdin(Stdio::null()).spawn();
-        let since = env.mark_fault();
-        old.kill().await?;
-        env.await_recovery(&[old.number], since).await?;
-        env.read_event_times(&gather::events(&env.group).await.unwrap_or_default());
-        if let Ok(mut follow) = follow {
-            // Give the last event time to be printed.
-            tokio::time::sleep(Duration::from_millis(200)).await;
-            let _ = follow.kill();
-            let _ = follow.wait();
-        }
-        let record = &env.record;
-        if record.outcome != Outcome::Recovered {
-            anyhow::bail!("the primary was not replaced: {}\n{}", record.reason, env.group.log_tails());
-        }
-        let at = |t: Option<f64>| t.map_or("-".to_string(), |t| format!("{t:.0} ms"));
-        print_heading("Failover complete. Time since the kill:");
-        println!("  failure detected              {}", at(record.detected_ms));
-        println!("  recovery started              {}", at(record.started_ms));
-        println!("  new primary accepts writes    {}", at(record.writable_ms));
-        println!("  first client write succeeds   {}", at(record.first_write_ms));
-        println!("  all replicas repointed        {}", at(record.repointed_ms));
-        let new_primary = env.primary().address();
-        app.wait_writes(env.primary().server_id(), since).await?;
-        println!("The application saw {}.", app.summary(since));
         self.wait_for_no_problems(env).await;
-        self.print(env, &["topology", &new_primary]).await?;
-
-        print_heading("A cooldown now blocks further automatic failovers of this cluster.");
-        self.print(env, &["clusters"]).await?;
-        print_heading("Acknowledging the failover, which ends the cooldown.");
-        self.print(env, &["ack", "--cluster", &new_primary, "--comment", "demo"]).await
+        let newest = env.group.events().await?.iter().filter_map(|e| e["index"].as_u64()).max().unwrap_or(0);
+        let begun = Instant::now();
+        let partition = if old.host.namespace.is_some() {
+            print_heading(&format!(
+                "Cutting the primary {} off from the nodes and the replicas.\n   The application still reaches it.",
+                old.address()
+            ));
+            let replicas = env.topology.others(old.number).into_iter().map(|replica| replica.host.ip);
+            let others: Vec<_> = replicas.chain(env.group.nodes.iter().map(|node| node.host.ip)).collect();
+            Some(Cut::between(&old.host, &others)?)
+        } else {
+            print_heading(&format!("Killing the primary {} (kill -9).", old.address()));
+            old.kill().await?;
+            None
+        };
+        let since = env.mark_fault_at_last_ack(old.number, begun);
+        env.await_recovery(&[old.number], since).await?;
+        if env.record.outcome != Outcome::Recovered {
+            anyhow::bail!("the primary was not replaced: {}\n{}", env.record.reason, env.group.log_tails());
+        }
+        self.print(env, &["events", "--from", &(newest + 1).to_string()]).await?;
+        app.wait_writes(env.primary().server_id(), since).await?;
+        print_heading(&format!("The application saw {}.", app.summary(begun)));
+        Ok(partition)
     }
 
-    async fn rebuild(&self, env: &mut TestEnv<'_>, hosts: &DatabaseHosts, old: &Server) -> Result<()> {
-        print_heading("Restarting the old primary, with read_only=ON as the manual recommends.");
-        env.old_primary_returns(old.number, async |env| old.boot(env.run_dir).await.map(|()| None)).await?;
-        let (address, primary) = (old.address(), env.primary());
-        if env.is_quarantined(old).await {
-            println!(
-                "  It is quarantined: it died with commits that no replica had, and no client saw succeed."
-            );
-            print_heading("One command saves those writes, and rebuilds the server from a replica.");
+    async fn bring_back(&self, env: &mut TestEnv<'_>, old: &Server, partition: Option<Cut>) -> Result<()> {
+        if let Some(partition) = partition {
+            print_heading("Ending the partition. The old primary has commits that no replica received.");
+            partition.heal()?;
         } else {
-            println!("  It has no write that the new primary lacks, and has rejoined as a replica.");
-            print_heading(
-                "Otherwise one command would save such writes and rebuild the server.\n   Running it anyway.",
-            );
+            print_heading("Starting the old primary again.");
+            old.boot(env.run_dir).await?;
         }
-        self.wait_for_no_problems(env).await;
-        hosts.supervise(env, old, self.print(env, &["reseed", &address, "--yes"])).await?;
+        let primary = env.primary();
         env.topology.wait_follows(old, &primary, RECOVER_WITHIN).await?;
         env.group.wait_settled(&primary.address(), env.topology.servers.len()).await?;
-        print_heading("The old primary is rebuilt and replicating.");
-        self.print(env, &["topology", &primary.address()]).await
+        self.wait_for_no_problems(env).await;
+        if env.group.json(&["reseeds"]).await?[0].is_object() {
+            print_heading("Quorate has saved its unconfirmed commits and undone them, without a copy.");
+            self.print(env, &["reseed", &old.address(), "--show"]).await?;
+        }
+        print_heading("The old primary is a replica again. Acknowledging the failover ends its cooldown.");
+        self.print(env, &["ack", "--cluster", CLUSTER, "--comment", "demo"]).await?;
+        self.print(env, &["topology", CLUSTER]).await
     }
 
     /// Waits briefly until the group has probed every server again, so that the printed topology is current.
@@ -213,7 +191,7 @@ impl Demo {
                             .as_array()
                             .into_iter()
                             .flatten()
-                            .all(|code| concerns_old_primary(code) || code == crate::group::CONDITIONAL)
+                            .all(|code| code == crate::group::CONDITIONAL)
                     })
                     .then_some(())
             },
@@ -288,9 +266,37 @@ impl Demo {
     }
 }
 
-/// Returns whether a problem only says that the old primary is down or quarantined, which waiting cannot change.
-fn concerns_old_primary(problem: &serde_json::Value) -> bool {
-    problem == "ReplacedPrimary" || problem == "QuarantinedServer"
+/// Returns the statements that make the harness's accounts like those of `quorate init`.
+fn recommended_accounts(flavor: Flavor) -> &'static [&'static str] {
+    match flavor {
+        Flavor::Mysql => &["GRANT BINLOG_ADMIN, REFERENCES ON *.* TO quorate"],
+        Flavor::Mariadb => &[
+            "GRANT BINLOG REPLAY, BINLOG ADMIN, REFERENCES ON *.* TO quorate",
+            "GRANT SELECT ON mysql.* TO quorate",
+            "DROP USER IF EXISTS root@'%'",
+        ],
+    }
+}
+
+/// Reads the application's table on every server, without Quorate. Each must have every confirmed row, and no row
+/// that the primary lacks.
+async fn compare_ledger(env: &mut TestEnv<'_>, confirmed: &[AppWrite]) -> Result<()> {
+    print_heading(&format!("The ledger has {} confirmed rows. Looking for them:", confirmed.len()));
+    drop(env.take_client()?);
+    let (primary, replicas) = (env.primary(), env.topology.others(env.primary));
+    env.topology.wait_equal(&primary, &replicas, RECOVER_WITHIN).await?;
+    let mut of_primary = None;
+    for server in [primary].into_iter().chain(replicas) {
+        let ids = server.root(RECOVER_WITHIN).column("SELECT id FROM app.led").await?;
+        let ids = ids.iter().map(|id| id.parse()).collect::<Result<BTreeSet<u64>, _>>()?;
+        let missing = confirmed.iter().filter(|write| !ids.contains(&write.id)).count();
+        let different = ids.symmetric_difference(of_primary.get_or_insert_with(|| ids.clone())).count();
+        let result =
+            format!("{}: {missing} missing, {different} different from the primary", server.address());
+        println!("  {result}");
+        env.record.violations.extend((missing + different > 0).then_some(result));
+    }
+    Ok(())
 }
 
 fn print_heading(text: &str) {

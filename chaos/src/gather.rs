@@ -219,11 +219,7 @@ async fn query_any_node(group: &Group, args: &[&str]) -> Option<Value> {
     group.json(&[&["--stale"], args].concat()).await.ok()
 }
 
-/// Returns all events, or `None` if no node responds.
-pub async fn events(group: &Group) -> Option<Vec<Event>> {
-    events_where(group, |_| true).await
-}
-
+/// Returns the wanted events, or `None` if no node responds.
 async fn events_where(group: &Group, is_wanted: impl Fn(&Value) -> bool) -> Option<Vec<Event>> {
     let from_leader = if group.has_majority() { group.events().await.ok() } else { None };
     let values = match from_leader {

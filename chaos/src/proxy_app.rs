@@ -197,6 +197,8 @@ pub const CREATE_LEDGER: &str = "CREATE TABLE app.led (id BIGINT PRIMARY KEY, se
 /// One write that was acknowledged.
 #[derive(Clone, Copy, Debug)]
 pub struct AppWrite {
+    /// The row's id in the ledger.
+    pub id: u64,
     /// `server_id` of the server that accepted the write.
     pub server: u32,
     /// When the acknowledgement came.
@@ -206,7 +208,7 @@ pub struct AppWrite {
 /// An application that writes continuously and reconnects whenever a write fails.
 pub struct App {
     shared: Arc<Shared>,
-    _tasks: JoinSet<()>,
+    tasks: JoinSet<()>,
 }
 
 #[derive(Default)]
@@ -243,7 +245,7 @@ impl App {
         for _ in 0..SESSIONS {
             tasks.spawn(write(shared.clone(), env.client().handle(), connections()));
         }
-        let app = App { shared, _tasks: tasks };
+        let app = App { shared, tasks };
         app.wait_writes(env.primary().server_id(), Instant::now())
             .await
             .with_context(|| format!("the application: {:?}", app.errors().last()))?;
@@ -260,6 +262,13 @@ impl App {
                 .then_some(())
         })
         .await
+    }
+
+    /// Lets each session finish its write, and returns all acknowledgements.
+    pub async fn finish(mut self) -> Vec<AppWrite> {
+        self.shared.stop.store(true, Ordering::Relaxed);
+        while self.tasks.join_next().await.is_some() {}
+        self.acks()
     }
 
     /// Returns all acknowledgements so far, in order.
@@ -299,8 +308,8 @@ async fn write(shared: Arc<Shared>, clients: ClientHandle, mut connections: Vec<
         }
         let began = Instant::now();
         match write_row(&shared, &mut connections[0]).await {
-            Ok(server_id) => {
-                lock(&shared.acks).push(AppWrite { server: server_id, at: Instant::now() });
+            Ok(ack) => {
+                lock(&shared.acks).push(ack);
                 backpressure.after_write(began.elapsed()).await;
             }
             Err(error) => {
@@ -311,11 +320,10 @@ async fn write(shared: Arc<Shared>, clients: ClientHandle, mut connections: Vec<
     }
 }
 
-/// Inserts one row and returns the `server_id` of the session's server just before. The id is queried each time,
-/// because a proxy may move the session.
-async fn write_row(shared: &Shared, db: &mut Db) -> Result<u32> {
+/// Inserts one row. The `server_id` is queried just before each write, because a proxy may move the session.
+async fn write_row(shared: &Shared, db: &mut Db) -> Result<AppWrite> {
     let server = db.value("SELECT @@server_id").await?.context("no id")?.parse()?;
     let id = shared.next_id.fetch_add(1, Ordering::Relaxed);
     db.exec(&format!("INSERT INTO app.led (id, server) VALUES ({id}, @@server_id)")).await?;
-    Ok(server)
+    Ok(AppWrite { id, server, at: Instant::now() })
 }
