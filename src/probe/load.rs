@@ -47,9 +47,11 @@ pub struct ProbeLoad {
 
 impl Default for ProbeLoad {
     fn default() -> Self {
-        let pacers = |per_second, burst| [(); 2].map(|()| Pacer::new(per_second, burst));
         Self {
-            logins: [pacers(1_000, 200), pacers(2_000, 400)],
+            logins: [
+                [Pacer::new(2_000, 200), Pacer::new(1_000, 200)],
+                [(); 2].map(|()| Pacer::new(2_000, 400)),
+            ],
             shedding: Mutex::default(),
             fast_dialers: AtomicU32::new(0),
         }
@@ -184,7 +186,7 @@ mod tests {
         let (load, now) = (ProbeLoad::default(), Instant::now());
         let reserve =
             |is_important, is_retry| load.reserve_login(LoginQueue { is_important, is_retry }, now) - now;
-        assert_eq!((0..8_200).map(|_| reserve(false, false)).max(), Some(8_000 * MS));
+        assert_eq!((0..8_200).map(|_| reserve(false, false)).max(), Some(4_000 * MS));
         assert_eq!((0..2_400).map(|_| reserve(true, true)).max(), Some(1_000 * MS));
         assert_eq!(reserve(true, false), Duration::ZERO);
     }

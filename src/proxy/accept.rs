@@ -17,7 +17,10 @@ use std::{
 };
 
 use anyhow::Context;
-use rustix::net::{AddressFamily, SendFlags, SocketFlags, accept_with, listen, send, sockopt::socket_domain};
+use rustix::net::{
+    AddressFamily, SendFlags, SocketFlags, accept_with, listen, send,
+    sockopt::{set_tcp_nodelay, socket_domain},
+};
 use tokio::{
     io::Interest,
     net::lookup_host,
@@ -198,9 +201,7 @@ fn refuse(client: &OwnedFd, listener: &Listener) {
 /// Serves a TCP client. This runs on the worker thread, because a socket is registered with the runtime that
 /// creates it.
 async fn serve_tcp(client: OwnedFd, listener: Arc<Listener>, permit: FilePermit) {
-    let _ = keepalive::enable(&client);
     if let Ok(client) = tokio::net::TcpStream::from_std(client.into()) {
-        let _ = client.set_nodelay(true);
         serve_client(client, listener, permit).await;
     }
 }
@@ -221,6 +222,11 @@ async fn bind(at: &ListenAddress) -> anyhow::Result<OwnedFd> {
         ListenAddress::Systemd(name) => socket_activation::socket(name)?,
     };
     rustix::io::ioctl_fionbio(&socket, true)?;
+    // Accepted connections inherit these options.
+    if socket_domain(&socket)? != AddressFamily::UNIX {
+        keepalive::enable(&socket)?;
+        set_tcp_nodelay(&socket, true)?;
+    }
     listen(&socket, BACKLOG)?;
     Ok(socket)
 }

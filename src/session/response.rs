@@ -2,7 +2,7 @@
 //! definitions that never change. Only the text protocol is supported, within the limits of the
 //! [guard](super::guard).
 
-use std::{cell::RefCell, mem::take, sync::Arc};
+use std::{borrow::Cow, cell::RefCell, mem::take, sync::Arc};
 
 use mysql_common::{
     constants::{CapabilityFlags, StatusFlags},
@@ -15,7 +15,7 @@ use mysql_common::{
 use super::{
     BatchResult, ResultSet, SessionError,
     guard::{self, FULL, ROWS_MAX, too_many_rows},
-    rows::normalize_name,
+    rows::{Values, normalize_name},
     transport::Transport,
 };
 
@@ -81,7 +81,7 @@ struct ResponseParser {
     /// The current result set's column names, in the format of [`Columns::spelled`].
     spelled: Vec<u8>,
     column_count: usize,
-    rows: Vec<Vec<Option<String>>>,
+    values: Values,
     sets: Vec<ResultSet>,
     error: Option<SessionError>,
 }
@@ -101,7 +101,7 @@ impl ResponseParser {
             room: ROWS_MAX,
             spelled: Vec::new(),
             column_count: 0,
-            rows: Vec::new(),
+            values: Values::default(),
             sets: Vec::new(),
             error: None,
         }
@@ -173,7 +173,7 @@ impl ResponseParser {
             (Expected::EndOfColumns, _) => violation("more columns than it announced"),
             // A row could start with this byte only if it were longer than one packet.
             (Expected::Row, Some(END)) => {
-                let set = ResultSet::with_columns(normalized_columns(&self.spelled), take(&mut self.rows));
+                let set = ResultSet::with_columns(normalized_columns(&self.spelled), take(&mut self.values));
                 match has_end_of_columns {
                     true => self.end_result::<OldEofPacket>(payload, set),
                     false => self.end_result::<ResultSetTerminator>(payload, set),
@@ -181,8 +181,7 @@ impl ResponseParser {
             }
             (Expected::Row, _) => {
                 self.take_room()?;
-                self.rows.push(row(payload, self.column_count).ok_or_else(|| malformed("row"))?);
-                Ok(())
+                add_row(&mut self.values, payload, self.column_count).ok_or_else(|| malformed("row"))
             }
         }
     }
@@ -233,28 +232,25 @@ impl ResponseParser {
 }
 
 /// Parses a row that must have exactly `count` values.
-fn row(payload: &[u8], count: usize) -> Option<Vec<Option<String>>> {
-    let (mut fields, mut values) = (ParseBuf(payload), Vec::with_capacity(count.min(payload.len())));
+fn add_row(values: &mut Values, payload: &[u8], count: usize) -> Option<()> {
+    let mut fields = ParseBuf(payload);
+    values.reserve(count.min(payload.len()), payload.len());
     for _ in 0..count {
-        values.push(match *fields.0.first()? {
-            NULL => {
+        match *fields.0.first()? {
+            first @ (NULL | 0) => {
                 fields.skip(1);
-                None
-            }
-            0 => {
-                fields.skip(1);
-                Some(String::new())
+                values.push((first != NULL).then_some(""));
             }
             ERROR => return None,
-            _ => Some(text(fields.checked_eat_lenenc_str()?)),
-        });
+            _ => values.push(Some(&text(fields.checked_eat_lenenc_str()?))),
+        }
     }
-    fields.is_empty().then_some(values)
+    fields.is_empty().then_some(())
 }
 
-fn text(bytes: &[u8]) -> String {
+fn text(bytes: &[u8]) -> Cow<'_, str> {
     // Validating first is much faster for the usual, valid text.
-    str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes).into_owned(), str::to_owned)
+    str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::Borrowed)
 }
 
 /// Returns the normalized column names. All servers of one version send the same, so they are shared.

@@ -1,6 +1,6 @@
 //! Result sets with text values and normalized column names, and helpers that quote values for statements.
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 use mysql_async::{Column, Value};
 
@@ -14,7 +14,28 @@ use quorate_model::{
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ResultSet {
     columns: Arc<[String]>,
-    rows: Vec<Vec<Option<String>>>,
+    values: Values,
+}
+
+/// The values of all rows, one after the other. A probe has about a hundred, so they share two allocations.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(super) struct Values {
+    text: String,
+    /// Where each value is in `text`, or `None` for NULL.
+    spans: Vec<Option<Range<usize>>>,
+}
+
+impl Values {
+    pub(super) fn reserve(&mut self, count: usize, bytes: usize) {
+        self.spans.reserve(count);
+        self.text.reserve(bytes);
+    }
+
+    pub(super) fn push(&mut self, value: Option<&str>) {
+        let start = self.text.len();
+        self.text.push_str(value.unwrap_or_default());
+        self.spans.push(value.map(|_| start..self.text.len()));
+    }
 }
 
 /// Normalizes a column or variable name.
@@ -30,14 +51,18 @@ pub(crate) fn normalize_name(name: &str) -> String {
 }
 
 impl ResultSet {
-    /// Creates a result set from column names as the server spells them.
+    /// Creates a result set from column names as the server spells them. The values that a row lacks are NULL.
     pub fn new(columns: Vec<String>, rows: Vec<Vec<Option<String>>>) -> Self {
-        Self { columns: columns.iter().map(|name| normalize_name(name)).collect(), rows }
+        let mut values = Values::default();
+        for row in rows {
+            (0..columns.len()).for_each(|at| values.push(row.get(at).and_then(Option::as_deref)));
+        }
+        Self { columns: columns.iter().map(|name| normalize_name(name)).collect(), values }
     }
 
     /// Creates a result set from column names that are already normalized.
-    pub(super) fn with_columns(columns: Arc<[String]>, rows: Vec<Vec<Option<String>>>) -> Self {
-        Self { columns, rows }
+    pub(super) fn with_columns(columns: Arc<[String]>, values: Values) -> Self {
+        Self { columns, values }
     }
 
     /// Returns the number of columns.
@@ -47,13 +72,13 @@ impl ResultSet {
     }
 
     pub(super) fn from_driver(columns: &[Column], rows: Vec<mysql_async::Row>) -> Self {
-        let columns = columns.iter().map(|column| normalize_name(&column.name_str())).collect();
-        let rows = rows.into_iter().map(|row| row.unwrap().into_iter().map(text).collect()).collect();
-        Self { columns, rows }
+        let columns = columns.iter().map(|column| column.name_str().into_owned()).collect();
+        Self::new(columns, rows.into_iter().map(|row| row.unwrap().into_iter().map(text).collect()).collect())
     }
 
     pub fn rows(&self) -> impl Iterator<Item = Row<'_>> {
-        self.rows.iter().map(|values| Row { columns: &self.columns, values })
+        let Self { columns, values: Values { text, spans } } = self;
+        spans.chunks_exact(columns.len().max(1)).map(|spans| Row { columns, text, spans })
     }
 
     pub fn first(&self) -> Option<Row<'_>> {
@@ -78,28 +103,29 @@ fn text(value: Value) -> Option<String> {
 #[derive(Debug, Clone, Copy)]
 pub struct Row<'a> {
     columns: &'a [String],
-    values: &'a [Option<String>],
+    text: &'a str,
+    spans: &'a [Option<Range<usize>>],
 }
 
 impl<'a> Row<'a> {
     /// Returns the value of the column with this normalized name, or `None` if it is NULL or the column does
     /// not exist.
     pub fn get(&self, name: &str) -> Option<&'a str> {
-        let at = self.columns.iter().position(|column| column == name)?;
-        self.values.get(at)?.as_deref()
+        self.at(self.columns.iter().position(|column| column == name)?)
+    }
+
+    fn at(&self, index: usize) -> Option<&'a str> {
+        self.text.get(self.spans.get(index)?.clone()?)
     }
 
     /// Returns all values in column order.
-    pub fn values(&self) -> &'a [Option<String>] {
-        self.values
+    pub fn values(&self) -> Vec<Option<String>> {
+        (0..self.spans.len()).map(|index| self.at(index).map(str::to_owned)).collect()
     }
 
     /// Returns the value of a single-column row, whatever the column's name.
     pub fn only(&self) -> Option<&'a str> {
-        match self.values {
-            [value] => value.as_deref(),
-            _ => None,
-        }
+        self.at(0).filter(|_| self.spans.len() == 1)
     }
 
     /// Returns the trimmed value of a column, or `None` if it is empty.

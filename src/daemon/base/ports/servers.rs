@@ -280,11 +280,7 @@ impl Servers for SqlServers {
     ) -> BoxFuture<'a, Result<Vec<Option<String>>, SessionError>> {
         async move {
             let rows = self.last_result(address, sql).await?;
-            Ok(rows
-                .iter()
-                .flat_map(ResultSet::rows)
-                .next()
-                .map_or_else(Vec::new, |row| row.values().to_vec()))
+            Ok(rows.iter().flat_map(ResultSet::rows).next().map_or_else(Vec::new, |row| row.values()))
         }
         .boxed()
     }
