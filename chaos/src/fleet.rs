@@ -87,7 +87,7 @@ pub struct FleetArgs {
 enum Phase {
     /// CPU, memory and open files while nothing happens
     Rest,
-    /// Response times of `clusters`, `problems` and the web UI's overview
+    /// Response times of the reading commands and of the web UI's overview
     Reads,
     /// A datacenter with up to 100 primaries is lost, under the default policy
     Datacenter,

@@ -5,7 +5,10 @@
 //! unset field or an empty string is null. Keys are stable, so the tables below list the exceptions
 //! to these rules.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::LazyLock,
+};
 
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, ReflectMessage as _, Value as Field};
 use serde_json::{Map, Value, json};
@@ -106,33 +109,52 @@ pub fn derive<M: JsonMessage>(message: &M) -> Value {
     convert_message(&decoded.expect("a message matches its own descriptor"))
 }
 
+/// Formats a value with indentation and a final newline.
+pub(crate) fn pretty(value: &Value) -> String {
+    serde_json::to_string_pretty(value).expect("a value has only strings as keys") + "\n"
+}
+
 /// Converts a list of messages to an array.
 pub(crate) fn derive_all<M: JsonMessage>(messages: &[M]) -> Value {
     messages.iter().map(derive).collect()
 }
 
-fn relative_name(field: &FieldDescriptor) -> &str {
-    field.full_name().trim_start_matches(PACKAGE_PREFIX)
+/// How one field of a message appears in JSON.
+struct Column {
+    field: FieldDescriptor,
+    key: String,
+    default_is_null: bool,
 }
 
-fn key_of(field: &FieldDescriptor) -> &str {
-    RENAMED.iter().find(|(name, _)| *name == relative_name(field)).map_or(field.name(), |(_, key)| key)
-}
-
-fn convert_message(message: &DynamicMessage) -> Value {
-    let entry = |field: FieldDescriptor| {
-        let name = relative_name(&field);
+impl Column {
+    fn new(field: FieldDescriptor) -> Self {
+        let name = field.full_name().trim_start_matches(PACKAGE_PREFIX);
+        let key = RENAMED.iter().find(|(renamed, _)| *renamed == name).map_or(field.name(), |(_, key)| key);
         let is_string = field.kind() == Kind::String && !field.is_list();
         let default_is_null = field.supports_presence()
             || ZERO_IS_NULL.contains(&name)
             || is_string && !EMPTY_IS_KEPT.contains(&name);
-        let value = match default_is_null && !message.has_field(&field) {
+        Self { key: key.to_owned(), default_is_null, field }
+    }
+}
+
+/// The fields of each message. A large fleet's status has a million values, so the tables are searched only once.
+static COLUMNS: LazyLock<HashMap<String, Vec<Column>>> = LazyLock::new(|| {
+    let messages = POOL.all_messages();
+    messages
+        .map(|message| (message.full_name().to_owned(), message.fields().map(Column::new).collect()))
+        .collect()
+});
+
+fn convert_message(message: &DynamicMessage) -> Value {
+    let entry = |Column { field, key, default_is_null }: &Column| {
+        let value = match *default_is_null && !message.has_field(field) {
             true => Value::Null,
-            false => convert_value(&message.get_field(&field), &field.kind()),
+            false => convert_value(&message.get_field(field), &field.kind()),
         };
-        (key_of(&field).to_owned(), value)
+        (key.clone(), value)
     };
-    Value::Object(message.descriptor().fields().map(entry).collect())
+    Value::Object(COLUMNS[message.descriptor().full_name()].iter().map(entry).collect())
 }
 
 fn convert_value(value: &Field, kind: &Kind) -> Value {
@@ -295,10 +317,11 @@ mod tests {
     /// Returns the fields of a filled message that are missing or null in its JSON.
     fn missing(descriptor: &MessageDescriptor, json: &Value) -> Vec<String> {
         let check = |field: FieldDescriptor| {
-            let key = if relative_name(&field) == "Cluster.members" { "tree" } else { key_of(&field) };
+            let Column { field, key, .. } = Column::new(field);
+            let key = if field.full_name() == "quorate.v1.Cluster.members" { "tree" } else { &key };
             let value = if field.is_list() { &json[key][0] } else { &json[key] };
             match field.kind() {
-                _ if value.is_null() => vec![relative_name(&field).to_owned()],
+                _ if value.is_null() => vec![field.full_name().to_owned()],
                 Kind::Message(inner) if !field.is_map() => missing(&inner, value),
                 _ => Vec::new(),
             }

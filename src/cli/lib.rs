@@ -60,7 +60,7 @@ impl Printer {
         human: impl FnOnce(Style) -> String,
     ) -> Result<(), CliError> {
         let text = match self.json {
-            true => format!("{:#}\n", json()),
+            true => json::pretty(&json()),
             false => render(&human(self.paint), self.columns),
         };
         write_out(&sanitize(&text, self.json))
@@ -73,7 +73,7 @@ impl Printer {
         json: impl FnOnce() -> serde_json::Value,
         human: impl FnOnce() -> String,
     ) -> Result<(), CliError> {
-        let text = if self.json { format!("{:#}\n", json()) } else { human() };
+        let text = if self.json { json::pretty(&json()) } else { human() };
         write_out(&sanitize(&text, self.json))
     }
 

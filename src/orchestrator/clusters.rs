@@ -163,7 +163,7 @@ async fn search(group: &dyn Group, text: &str) -> ApiResult {
     let sort_key = |server: &Value| {
         (server["ReplicationDepth"].as_u64(), std::cmp::Reverse(server["Replicas"].as_array().map(Vec::len)))
     };
-    found.body.as_array_mut().into_iter().for_each(|all| all.sort_by_key(sort_key));
+    found.body.as_array_mut().into_iter().for_each(|all| all.sort_by_cached_key(sort_key));
     Ok(found)
 }
 

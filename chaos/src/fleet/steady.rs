@@ -22,6 +22,22 @@ const SETTLE_WITHIN: Duration = Duration::from_secs(180);
 const USAGE_ERROR: i32 = 2;
 /// Concurrent requests with which a binary without `discover --file` adopts the fleet.
 const DISCOVERIES_IN_FLIGHT: usize = 2;
+/// The commands that the phase `reads` times.
+const READING_COMMANDS: [&str; 13] = [
+    "status",
+    "--json status",
+    "clusters",
+    "problems",
+    "events --limit 10000",
+    "recoveries",
+    "operations",
+    "settings",
+    "credentials",
+    "nodes status",
+    "topology CLUSTER",
+    "explain CLUSTER",
+    "plan CLUSTER",
+];
 /// How often each read is timed.
 const READ_RUNS: usize = 5;
 const RESTARTS: usize = 5;
@@ -119,14 +135,18 @@ impl Fleet<'_> {
 
     /// Times the reads of the whole fleet. Those of the CLI include starting it and formatting its table.
     pub(super) async fn reads(&mut self) -> Result<()> {
-        for command in ["clusters", "problems"] {
+        for command in READING_COMMANDS {
+            let words: Vec<String> =
+                command.split(' ').map(|word| word.replace("CLUSTER", &alias(0))).collect();
+            let words: Vec<&str> = words.iter().map(String::as_str).collect();
             let took = median_ms(async || {
-                let (code, output) = self.group.run(&self.group.endpoints(), &[command], 60).await?;
+                let (code, output) = self.group.run(&self.group.endpoints(), &words, 60).await?;
                 ensure!(code == 0, "`quorate {command}` exited with {code}: {output}");
                 Ok(())
             });
             let took = took.await?;
-            self.figures.add(format!("{command}_ms"), format!("`quorate {command}` (ms)"), took);
+            let key = command.trim_start_matches('-').replace([' ', '-'], "_").to_lowercase();
+            self.figures.add(format!("{key}_ms"), format!("`quorate {command}` (ms)"), took);
         }
         let node = &self.group.nodes[0];
         let (mut first, mut second) = try_join(Connection::open(node), Connection::open(node)).await?;

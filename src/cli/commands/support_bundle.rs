@@ -23,6 +23,8 @@ use quorate_wire::private_file::PrivateFile;
 /// The number of recent events, and of each other kind of record.
 const EVENTS: u32 = 1_000;
 const RECORDS: u32 = 100;
+/// The number of clusters that get a folder. A node logs in to every server of a cluster to explain it.
+const CLUSTERS: usize = 25;
 
 #[derive(Default)]
 struct Bundle {
@@ -125,7 +127,14 @@ impl Bundle {
         let list = add!("clusters", topology, list_clusters, ListClustersRequest { servers: true }, |list| {
             derive_all(&list.clusters)
         });
-        for id in list.into_iter().flat_map(|list| list.clusters).map(|cluster| cluster.cluster) {
+        let (detailed, omitted) = most_relevant(list.map(|list| list.clusters).unwrap_or_default());
+        if omitted > 0 {
+            let why = format!(
+                "only {CLUSTERS} clusters are described in detail, and clusters.json lists the other {omitted}"
+            );
+            self.missing.insert(path("CLUSTER"), why);
+        }
+        for id in detailed {
             add!(
                 format!("{id}/topology"),
                 topology,
@@ -168,6 +177,13 @@ impl Bundle {
     }
 }
 
+/// Returns the ids of the clusters to describe, with problems first, and the number of the others.
+fn most_relevant(mut clusters: Vec<pb::ClusterSummary>) -> (Vec<String>, usize) {
+    clusters.sort_by_key(|cluster| cluster.problems.is_empty());
+    let omitted = clusters.len().saturating_sub(CLUSTERS);
+    (clusters.into_iter().take(CLUSTERS).map(|cluster| cluster.cluster).collect(), omitted)
+}
+
 fn censored(value: Value) -> Value {
     match value {
         Value::String(text) => own_words(text).into(),
@@ -208,5 +224,16 @@ mod tests {
         ] {
             assert_eq!(super::own_words(text.into()), kept);
         }
+    }
+
+    #[test]
+    fn a_large_fleets_bundle_describes_the_clusters_with_problems() {
+        let cluster = |n: usize| quorate_proto::v1::ClusterSummary {
+            cluster: n.to_string(),
+            problems: if n == 1_999 { vec!["DeadPrimary".into()] } else { Vec::new() },
+            ..Default::default()
+        };
+        let (ids, omitted) = super::most_relevant((0..2_000).map(cluster).collect());
+        assert_eq!((&*ids[0], ids.len(), omitted), ("1999", 25, 1_975));
     }
 }

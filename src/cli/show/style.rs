@@ -65,17 +65,18 @@ pub fn width(text: &str) -> usize {
 pub fn sanitize(text: &str, json: bool) -> String {
     let mut out = String::with_capacity(text.len());
     let mut rest = text;
-    while let Some(c) = rest.chars().next() {
-        let after = &rest[c.len_utf8()..];
-        let colour = CODES
-            .iter()
-            .find_map(|code| Some((code, after.strip_prefix('[')?.strip_prefix(code)?.strip_prefix('m')?)));
-        rest = match (c, colour) {
-            ('\x1b', Some((code, remainder))) if !json => {
+    while let Some(at) = rest.bytes().position(|byte| !matches!(byte, b' '..=b'~' | b'\n')) {
+        let (plain, unusual) = rest.split_at(at);
+        out.push_str(plain);
+        let mut chars = unusual.chars();
+        let (c, after) = (chars.next().unwrap_or_default(), chars.as_str());
+        let colour = |code| Some((code, after.strip_prefix('[')?.strip_prefix(code)?.strip_prefix('m')?));
+        rest = match c {
+            '\x1b' if !json && let Some((code, remainder)) = CODES.iter().find_map(colour) => {
                 out.push_str(&format!("\x1b[{code}m"));
                 remainder
             }
-            _ if c == '\n' || is_printable(c) => {
+            _ if is_printable(c) => {
                 out.push(c);
                 after
             }
@@ -89,7 +90,7 @@ pub fn sanitize(text: &str, json: bool) -> String {
             }
         };
     }
-    out
+    out + rest
 }
 
 #[cfg(test)]
