@@ -16,10 +16,10 @@ use anyhow::{Context, Result};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// The option that docs/operate/reseed.md asks for on MySQL.
+/// The option that docs/reference/reseed.md asks for on MySQL.
 pub const CLONE_OPTION: &str = "--plugin-load-add=mysql_clone.so";
 pub const CLONE_REASON: &str = "a reseed needs the CLONE plugin";
-/// The grant that docs/operate/reseed.md asks for on MySQL.
+/// The grant that docs/reference/reseed.md asks for on MySQL.
 pub const CLONE_GRANT: &str = "GRANT BACKUP_ADMIN, CLONE_ADMIN, REFERENCES ON *.* TO 'quorate'@'%'";
 const SSH: &str = include_str!("../reseed/ssh");
 const SUPERVISE_INTERVAL: Duration = Duration::from_millis(100);

@@ -215,10 +215,10 @@ mod tests {
     /// The grants that the manual tells users to give must be the ones that are tested.
     #[test]
     fn the_manual_lists_every_tested_grant() {
-        let page = std::fs::read_to_string(paths::root().join("docs/deploy/security.md")).unwrap();
+        let page = std::fs::read_to_string(paths::root().join("docs/reference/accounts.md")).unwrap();
         let files = Flavor::ALL.into_iter().map(Flavor::grants).chain([GRANTS_5_7]);
         for grant in files.flat_map(split_statements) {
-            assert!(page.contains(&grant), "docs/deploy/security.md lacks: {grant}");
+            assert!(page.contains(&grant), "docs/reference/accounts.md lacks: {grant}");
         }
     }
 }

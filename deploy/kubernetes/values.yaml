@@ -14,7 +14,7 @@ group: main
 nodeIds: [1, 2, 3]
 # Raft timings: "lan" for round trips below about 10 ms, or "wan".
 profile: lan
-# Keeps the feature level during an upgrade, so that you can roll back (docs/operate/upgrading.md).
+# Keeps the feature level during an upgrade, so that you can roll back (docs/operate/nodes.md).
 holdUpgrade: false
 
 # The secret with ca.pem, node-ID.pem and node-ID.key for each id, servers.password, replication.password

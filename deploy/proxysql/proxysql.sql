@@ -1,28 +1,18 @@
--- UNTESTED: these statements for ProxySQL's admin interface were checked against the source of ProxySQL 2.7, but have not been
--- run. Try a failover and a switchover with them before you rely on them.
+-- ProxySQL in front of `quorate proxy`, for pooling and query rules (docs/deploy/applications.md).
+-- UNTESTED: these statements for ProxySQL's admin interface have not been run. Try a failover and a switchover with them before
+-- you rely on them.
 --   mysql --skip-comments -h 127.0.0.1 -P 6032 -u admin -p <proxysql.sql
 --
--- MySQL 8.4 and later need ProxySQL 3. ProxySQL 2.7 reads the lag with SHOW SLAVE STATUS, which these servers reject.
+-- They expect this proxy on the same host:
+--   quorate proxy --listen 127.0.0.1:3306=orders --listen 127.0.0.1:3307=orders:replicas,max-lag=5s,or-primary
 --
--- ProxySQL needs no Quorate node, because it asks each server for `read_only`. Quorate keeps every server but the primary
--- read-only. Hostgroup 10 is the primary, and hostgroup 20 serves reads. Set `read_only=ON` in every server's option file, or
--- ProxySQL sends writes to a former primary that restarts.
---
--- ProxySQL does not know Quorate's decisions, which has two consequences:
--- - Every writable server gets writes. If ProxySQL reaches a replaced primary that no node can fence, it writes to two servers
---   (split brain). To prevent that, remove the replication hostgroups below, and make a listener of `quorate proxy` the only
---   server of hostgroup 10.
--- - A server that has no source reports no lag, so a quarantined former primary still gets reads. Set its `status` to
---   'OFFLINE_SOFT' until it has rejoined.
+-- Hostgroup 10 is the primary, and hostgroup 20 serves reads. Do not add `mysql_replication_hostgroups` or the servers
+-- themselves. ProxySQL would then write to every writable server, including a replaced primary that no node can fence.
 
-INSERT INTO mysql_replication_hostgroups (writer_hostgroup, reader_hostgroup, check_type, comment)
-VALUES (10, 20, 'read_only', 'orders');
-
--- List every server that Quorate may promote. If the servers require TLS, also set `use_ssl` to 1.
-INSERT INTO mysql_servers (hostgroup_id, hostname, port, max_replication_lag) VALUES
-  (20, 'db1.example', 3306, 5),
-  (20, 'db2.example', 3306, 5),
-  (20, 'db3.example', 3306, 5);
+-- If the servers require TLS, also set `use_ssl` to 1.
+INSERT INTO mysql_servers (hostgroup_id, hostname, port) VALUES
+  (10, '127.0.0.1', 3306),
+  (20, '127.0.0.1', 3307);
 
 -- The applications' accounts, which must exist on the servers with the same passwords. A transaction stays in one hostgroup.
 INSERT INTO mysql_users (username, password, default_hostgroup, transaction_persistent) VALUES
@@ -35,33 +25,15 @@ INSERT INTO mysql_query_rules (rule_id, active, username, match_pattern, destina
   (10, 1, 'app', '\s(FOR\s+UPDATE|FOR\s+SHARE|LOCK\s+IN\s+SHARE\s+MODE)', 10, 1),
   (20, 1, 'app', '^\s*SELECT\s+/\* replica \*/', 20, 1);
 
--- An account with REPLICATION CLIENT (MariaDB: SLAVE MONITOR).
-SET mysql-monitor_username = 'monitor';
-SET mysql-monitor_password = '...';
+-- Quorate watches the servers. ProxySQL's own checks would shun the only server of a hostgroup during a failover.
+SET mysql-monitor_enabled = 'false';
 
--- A new primary is found within a second. ProxySQL takes a server for read-only after this many timeouts in a row, so keep the
--- count high enough that a short stall does not remove the only writer.
-SET mysql-monitor_read_only_interval = 1000;
-SET mysql-monitor_read_only_timeout = 800;
-SET mysql-monitor_read_only_max_timeout_count = 5;
+-- A statement whose connection is closed may have committed, so it must not be sent again.
+SET mysql-query_retries_on_failure = 0;
 
--- A server that misses this many pings is shunned, and its connections are closed. With the default of 3 pings that are 8 s
--- apart, statements on a frozen primary would hang long after the failover.
-SET mysql-monitor_ping_interval = 2000;
-SET mysql-monitor_ping_max_failures = 3;
-
--- While there is no writer, a statement that needs a new connection waits this long before it fails. The default is 10 s.
+-- `quorate proxy` holds a new connection for up to 10 s while there is no primary.
+SET mysql-connect_timeout_server = 15000;
 SET mysql-connect_timeout_server_max = 30000;
-
--- Every replica reports a lag of NULL while the primary is down. The default counts that as 60 s and shuns all of them.
--- The writer inherits `max_replication_lag`, so the default also shuns a primary that still has a stopped replication channel.
--- With 0, a replica whose replication has stopped also keeps its readers: alert on Quorate's problems, or measure the lag with
--- pt-heartbeat (`mysql-monitor_replication_lag_use_percona_heartbeat`).
-SET mysql-monitor_slave_lag_when_null = 0;
-SET mysql-monitor_replication_lag_interval = 1000;
-
--- The primary also serves reads, so that hostgroup 20 is not empty when all replicas lag.
-SET mysql-monitor_writer_is_also_reader = 'true';
 
 LOAD MYSQL VARIABLES TO RUNTIME;
 SAVE MYSQL VARIABLES TO DISK;

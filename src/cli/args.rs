@@ -487,7 +487,8 @@ pub enum Command {
     #[command(
         after_help = "Collects each node's version, configuration, metrics, policy, clusters, problems and recent \
              history. It needs no leader. Passwords are left out, and messages end where they could quote a \
-             server or a hook. Host, cluster and user names remain."
+             server or a hook. Host, cluster and user names remain. Up to 25 clusters are described in detail, \
+             those with problems first."
     )]
     SupportBundle {
         /// Archive to create; it must not exist.
@@ -519,7 +520,7 @@ code 1. The file may have up to 8 MiB.";
 
 const STATUS_HELP: &str = "\
 DURABILITY
-  async          a failover can lose the latest commits
+  async          commits wait for no replica, so a failover could lose them
   semi-sync K/N  each commit waits for K of N replicas; `conditional` means
                  that a setting or an account is unsafe, or not known to be safe
   unprotected    semi-sync is configured, but does not protect commits now

@@ -68,7 +68,7 @@ pub struct Config {
     #[serde(default)]
     pub discover: Vec<ListedServer>,
     /// Whether this node keeps the group at its current feature level after an upgrade, so that the nodes can
-    /// still be rolled back (docs/operate/upgrading.md). A change needs a restart. Default false.
+    /// still be rolled back (docs/operate/nodes.md). A change needs a restart. Default false.
     #[serde(default)]
     pub hold_upgrade: bool,
     /// Listen addresses.
@@ -93,7 +93,7 @@ pub struct Config {
     /// How the data of a MariaDB server is replaced.
     #[serde(default)]
     pub reseed: Reseed,
-    /// Hook programs that policy can refer to by name (docs/deploy/publishing.md), each as a list of its path
+    /// Hook programs that policy can refer to by name (docs/reference/sinks.md), each as a list of its path
     /// and arguments. Must be the same on all nodes. Default none.
     #[serde(default)]
     pub commands: BTreeMap<String, Vec<String>>,
@@ -101,11 +101,11 @@ pub struct Config {
     /// `password_env` variables. Default false.
     #[serde(default)]
     pub commands_inherit: bool,
-    /// Webhooks that policy can refer to by name (docs/deploy/publishing.md). Must be the same on all nodes.
+    /// Webhooks that policy can refer to by name (docs/reference/sinks.md). Must be the same on all nodes.
     /// Default none.
     #[serde(default)]
     pub webhooks: BTreeMap<String, Webhook>,
-    /// etcd and Consul stores in which policy can publish the primaries, by name (docs/deploy/publishing.md).
+    /// etcd and Consul stores in which policy can publish the primaries, by name (docs/reference/sinks.md).
     /// All nodes need the same names, but each may give the addresses of its own datacenter. Default none.
     #[serde(default)]
     pub stores: BTreeMap<String, Store>,
@@ -155,7 +155,7 @@ pub struct Rights {
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Reseed {
-    /// The program that copies a MariaDB server's data to another server (docs/operate/reseed.md), as a list of
+    /// The program that copies a MariaDB server's data to another server (docs/reference/reseed.md), as a list of
     /// its path and arguments. Must be the same on all nodes. A change needs a restart. Default none: MariaDB
     /// servers cannot be reseeded.
     pub command: Vec<String>,

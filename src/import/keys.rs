@@ -173,7 +173,7 @@ const KEYS: &[(&str, Migration, &str)] = &[
         Differently,
         "nothing is published until each node's file names its own agent, stores = { kv = { consul = \
          [\"http://HOST:8500\"] } }, and policy `sinks` has \"kv\": {\"to\": {\"store\": \"kv\"}}; then every node \
-         writes to its agent (docs/deploy/publishing.md)",
+         writes to its agent (docs/reference/sinks.md)",
     ),
     ("ConsulScheme", Differently, "begin the addresses in the store's `consul` with this scheme"),
     ("ConsulAclToken", Differently, "put the token into a file, and name that in the store's `login_file`"),
@@ -182,7 +182,7 @@ const KEYS: &[(&str, Migration, &str)] = &[
         "ConsulCrossDataCenterDistribution",
         Differently,
         "each node writes only to the datacenter of its agent; a datacenter without a node needs a store and a sink of \
-         its own (docs/deploy/publishing.md)",
+         its own (docs/reference/sinks.md)",
     ),
     (
         "ConsulKVStoreProvider ConsulMaxKVsPerTransaction",

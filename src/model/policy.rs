@@ -54,7 +54,7 @@ keys::declare! {
         /// `silence_ms`.
         soft_confirm_for_ms: u64 = 0, millis(0), Cluster;
         /// How long the primary must be unresponsive before it is replaced if the cluster has no semi-sync, or
-        /// would have none after the failover. [A short pause](../deploy/getting-started.md#how-long-to-wait) then
+        /// would have none after the failover. [A short pause](../reference/failover.md#how-long-to-wait) then
         /// costs nothing. A primary that refuses connections is replaced at once; 0: no longer than a protected
         /// one.
         unprotected_silence_ms: u64 = 5_000, millis(0), Cluster;
@@ -111,7 +111,7 @@ keys::declare! {
     }
     "Choosing the new primary" {
         /// Fail over a cluster that has no semi-sync, or one that can time out, although [confirmed writes can be
-        /// lost](../learn/setups.md#asynchronous-replication).
+        /// lost](../reference/setups.md#asynchronous-replication).
         failover_without_semi_sync: bool = false, any, Cluster, since 14;
         /// Fail over an asynchronous cluster even if transactions are known to be lost.
         allow_known_loss: bool = true, any, Cluster;
@@ -119,7 +119,7 @@ keys::declare! {
         allow_other_datacenter: bool = true, any, Cluster;
         /// Allow promoting a server outside the old primary's region.
         allow_other_region: bool = false, any, Cluster;
-        /// [Filters](../deploy/coming-from.md#filters) for servers that are never promoted, whatever their
+        /// [Filters](../reference/orchestrator.md#filters) for servers that are never promoted, whatever their
         /// promotion rule.
         never_promote: Vec<Filter> = Vec::new(), server_filters, Cluster;
         /// Do not fail over to a server whose lag, measured by `lag_by`, exceeds this, unless `loss` is waived; 0:
@@ -154,7 +154,7 @@ keys::declare! {
         /// A switchover is refused while a write, or a transaction that has changed or locked rows, has been
         /// running on the primary for longer than this.
         switchover_long_statement_ms: u64 = 500, millis(0), Cluster;
-        /// [Fail over by binlog file and position](../operate/without-gtid.md) if a replica does not use GTIDs.
+        /// [Fail over by binlog file and position](../reference/without-gtid.md) if a replica does not use GTIDs.
         failover_by_position: bool = false, any, Cluster;
         /// [End the applications' sessions](../deploy/applications.md#connection-pools) on a former primary this
         /// long after its demotion. The address that they use must have moved by then; 0: never.
@@ -171,7 +171,7 @@ keys::declare! {
         semi_sync_ackers: Ackers = Ackers::Enough, any, Cluster;
         /// What to do when the new primary would have fewer semi-sync replicas than a commit waits for.
         on_too_few_ackers: TooFewAckers = TooFewAckers::PromoteUnprotected, any, Cluster;
-        /// [Retire](../operate/semi-sync.md#a-replica-that-is-silent) a semi-sync replica that a majority of the
+        /// [Retire](../reference/semi-sync.md#a-replica-that-is-silent) a semi-sync replica that a majority of the
         /// nodes has not reached for this long, so that it no longer blocks a failover. This adds a risk of data
         /// loss; 0: never.
         retire_silent_ackers_ms: u64 = 0, millis(0), Cluster;
@@ -192,9 +192,9 @@ keys::declare! {
         /// partition](../deploy/datacenters.md#when-a-datacenter-is-cut-off). `silence_ms` must be at least 500 ms
         /// longer; 0: never.
         demote_isolated_ms: u64 = 0, millis(0), Cluster;
-        /// [Rewind](../operate/rewind.md) a server that a protected failover has left with extra transactions.
+        /// [Rewind](../reference/reseed.md#rewinds) a server that a protected failover has left with extra transactions.
         auto_rewind: bool = true, any, Cluster, since 14;
-        /// [Reseed a quarantined old primary automatically](../operate/reseed.md#automatic-reseeds), this long
+        /// [Reseed a quarantined old primary automatically](../reference/reseed.md#automatic-reseeds), this long
         /// after announcing it, if it holds no confirmed write that the primary lacks; 0: never.
         auto_reseed_after_ms: u64 = 0, millis(0), Cluster;
         /// How many automatic reseeds may work at a time in the whole group.
@@ -211,7 +211,7 @@ keys::declare! {
         replication_tls: BTreeMap<String, ReplicationTls> = BTreeMap::new(), named_clusters, Group;
         /// Maximum number of servers that one operation changes in parallel.
         moves_at_once: u32 = 32, count(1), Cluster;
-        /// Interval between [Pseudo-GTID markers](../operate/moving.md#without-gtid) in the binlog of a primary
+        /// Interval between [Pseudo-GTID markers](../reference/without-gtid.md#moving-replicas) in the binlog of a primary
         /// whose replicas use file and position; 0: no markers.
         binlog_marks_ms: u64 = 0, millis(0), Cluster;
     }
@@ -237,17 +237,17 @@ keys::declare! {
         cluster_alias_query: Option<String> = None, select, Cluster;
         /// A `SELECT` that returns a server's alias, which is stored in its tag `quorate:alias`.
         server_alias_query: Option<String> = None, select, Cluster;
-        /// The `HOST:PORT` of servers that [feed a cluster from outside](../operate/outside-source.md). Discovery
+        /// The `HOST:PORT` of servers that [feed a cluster from outside](../reference/setups.md#outside-sources). Discovery
         /// stops below them, and never connects to them.
         outside_sources: Vec<Address> = Vec::new(), any, Cluster;
     }
     "Hooks and history" {
-        /// [Hooks, webhooks and key-value stores](../deploy/publishing.md) that are notified of events.
+        /// [Hooks, webhooks and key-value stores](../reference/sinks.md) that are notified of events.
         sinks: BTreeMap<String, Sink> = BTreeMap::new(), sink_list, Group;
-        /// Commands that [run in order before](../deploy/publishing.md#hooks-before-a-change) a failover, a
+        /// Commands that [run in order before](../reference/sinks.md#hooks-before-a-change) a failover, a
         /// switchover or a repair.
         pre_hooks: Vec<PreHook> = Vec::new(), hook_list, Cluster;
-        /// A [pre-failover hook](../deploy/publishing.md#asked-before-a-failover) that can veto an automatic
+        /// A [pre-failover hook](../reference/sinks.md#asked-before-a-failover) that can veto an automatic
         /// failover.
         ask_first: Option<AskFirst> = None, veto_hook, Cluster;
         /// Number of audit log entries to keep.

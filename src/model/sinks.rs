@@ -1,5 +1,5 @@
 //! Sinks: the hooks, webhooks and key-value stores that the policy notifies of events
-//! (docs/deploy/publishing.md), and their delivery progress.
+//! (docs/reference/sinks.md), and their delivery progress.
 
 mod hooks;
 

@@ -68,7 +68,7 @@ async fn stores(group: &dyn Group, hint: Option<&str>) -> ApiResult {
     match destinations(&read(group, "").await?).any(|to| to.get("store").is_some()) {
         true => ApiResponse::done("The leader keeps the stores in policy `sinks` current", json!([])),
         false => Err(ApiError::invalid(
-            "nothing was submitted: policy `sinks` names no store (docs/deploy/publishing.md)",
+            "nothing was submitted: policy `sinks` names no store (docs/reference/sinks.md)",
         )),
     }
 }

@@ -122,7 +122,7 @@ impl World {
         match kind {
             ImpostorKind::Restored => {
                 // A MariaDB server with the member's address, data and `server_id` counts as that member
-                // (docs/learn/limits.md).
+                // (docs/reference/limits.md).
                 let server_id = if spec.flavor == Flavor::MySql { old.server_id } else { number };
                 (spec.server_id, spec.uuid, spec.uid) = (server_id, fresh.uuid, fresh.uid);
             }

@@ -24,7 +24,7 @@ use std::path::Path;
 use std::time::Duration;
 
 const DDL_STALLS_CLONE: &str =
-    "CLONE can deadlock with the donor's applier while DDL is replicated (docs/operate/reseed.md)";
+    "CLONE can deadlock with the donor's applier while DDL is replicated (docs/reference/reseed.md)";
 
 pub const ALL: &[Scenario] = &[
     Scenario::new(

@@ -168,10 +168,13 @@ pub fn unconfirmed(
         _ if facts.executed != facts.executed_or_received() => return None,
         _ => format!("it has lost transactions that it had before ({})", lost(facts)?),
     };
-    let fix = format!(
-        "run `quorate reseed {0}`; or, if its data is right or has been restored, `quorate confirm {0}`",
-        server.member.address
-    );
+    let address = &server.member.address;
+    let rebuild = match facts.gtid_on {
+        true => format!("run `quorate reseed {address}`"),
+        false => "restore it from a backup, because a reseed needs GTIDs".to_owned(),
+    };
+    let fix =
+        format!("{rebuild}; or, if its data is right or has been restored, `quorate confirm {address}`");
     Some(Finding { check: Check::Logging, what: format!("it cannot be promoted: {why}"), mend: fix })
 }
 

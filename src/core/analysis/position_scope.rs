@@ -1,5 +1,5 @@
 //! The conditions under which a replica without GTIDs can always be matched on another source. `check`, readiness and the
-//! failover all ask here, and docs/operate/without-gtid.md has the same list.
+//! failover all ask here, and docs/reference/without-gtid.md has the same list.
 //!
 //! A replica that does not meet one is named beforehand. It is moved only if a match is proved all the same.
 

@@ -8,7 +8,7 @@ use tonic::{Code, transport::Endpoint};
 use crate::{client::TestEnv, servers::one_at_a_time};
 use test_support::node::until;
 
-/// What docs/deploy/sizing.md asks to reserve for three nodes, and this test's own connection.
+/// What docs/reference/sizing.md asks to reserve for three nodes, and this test's own connection.
 const CONNECTIONS_MAX: u32 = 3 * 10 + 1 + 1;
 
 #[tokio::test(flavor = "multi_thread")]

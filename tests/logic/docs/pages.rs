@@ -18,7 +18,10 @@ fn pages() -> Vec<String> {
 /// Returns the `quorate` commands in code blocks (with continuation lines joined) and in inline code.
 fn commands(text: &str) -> Vec<String> {
     let text = text.replace("\\\n", " ");
-    let lines = text.lines().map(str::trim).filter(|line| line.starts_with("quorate "));
+    let lines = text
+        .lines()
+        .map(|line| line.trim().trim_start_matches("$ "))
+        .filter(|line| line.starts_with("quorate "));
     let inline = text.split('`').skip(1).step_by(2);
     let inline = inline.filter(|code| code.starts_with("quorate ") && !code.contains('\n'));
     let without_remark = |line: &str| line.split(" #").next().unwrap_or_default().trim().to_owned();
@@ -135,7 +138,7 @@ fn check_warns_about_exactly_the_versions_after_the_tested_ones() {
 
 #[test]
 fn every_setup_that_check_names_has_a_section() {
-    let page = read("docs/learn/setups.md");
+    let page = read("docs/reference/setups.md");
     for setup in LimitedSetup::ALL {
         assert!(page.contains(&format!("\n## {}\n", setup.heading())), "{setup:?}");
     }
@@ -148,5 +151,17 @@ fn the_api_page_lists_every_service() {
         for name in text.lines().filter_map(|line| line.strip_prefix("service ")?.strip_suffix(" {")) {
             assert!(page.contains(&format!("| [`{name}`](")), "{name}");
         }
+    }
+}
+
+#[test]
+fn the_manual_and_each_release_in_the_changelog_stay_short() {
+    let count = |text: &str| text.split_whitespace().count();
+    let manual =
+        ["docs/learn", "docs/deploy", "docs/operate"].into_iter().flat_map(|folder| files(folder, ".md"));
+    let words: usize = manual.map(|page| count(&read(&page))).sum();
+    assert!(words <= 18_000, "the manual has {words} words; move details to docs/reference");
+    for release in read("CHANGELOG.md").split("\n## ") {
+        assert!(count(release) <= 600, "{} has {} words", release.lines().next().unwrap(), count(release));
     }
 }

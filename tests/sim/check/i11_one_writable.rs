@@ -77,7 +77,7 @@ fn has_restarted_writable_as_replica(world: &World, server: ServerNo, primary: S
 }
 
 /// Returns whether the acknowledgement came from replicas that the recovery left behind and that have
-/// restarted since. Such a server automatically reconnects to its old source (docs/learn/limits.md).
+/// restarted since. Such a server automatically reconnects to its old source (docs/reference/limits.md).
 fn is_acked_by_left_behind(world: &World, recovery: &Recovery, old_primary: ServerNo, entry: &Entry) -> bool {
     let Some(cluster) = world.group.state.clusters.get(&recovery.cluster) else { return false };
     let restarted_left_behind: Vec<ServerNo> = recovery

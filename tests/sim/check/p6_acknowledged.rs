@@ -200,7 +200,7 @@ impl Acknowledged {
         if world.fleet.server(new).may_have_lost_writes()
             && failed.is_some_and(|(proven, failed)| failed >= *proven)
         {
-            // The power failed between the verification and the publication, a limit that docs/learn/setups.md
+            // The power failed between the verification and the publication, a limit that docs/reference/setups.md
             // describes.
             return Ok(());
         }

@@ -156,7 +156,7 @@ mod tests {
 
     #[test]
     fn the_manual_shows_every_grant() {
-        let manual = include_str!("../../../../docs/deploy/security.md");
+        let manual = include_str!("../../../../docs/reference/accounts.md");
         for (_, sql) in Accounts::generate("quorate", "repl").scripts("", &ServerTrust::GroupCa) {
             for grant in sql.lines().filter(|line| line.starts_with("GRANT ")) {
                 assert!(manual.lines().any(|line| line == grant), "{grant}");

@@ -1,4 +1,4 @@
-//! The setups that are supported with limits. docs/learn/setups.md has a section for each.
+//! The setups that are supported with limits. docs/reference/setups.md has a section for each.
 
 use crate::{
     analysis::problem::View,
@@ -92,7 +92,7 @@ pub fn warning(view: &View<'_>, has_outside_source: bool) -> Option<(String, Str
     };
     Some((
         format!("supported with limits: {}", names.join(", ")),
-        format!("read the limits in docs/learn/setups.md{anchor}"),
+        format!("read the limits in docs/reference/setups.md{anchor}"),
     ))
 }
 

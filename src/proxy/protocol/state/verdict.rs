@@ -1,6 +1,6 @@
 //! Decides whether a session may move. Each kind of state must be restored or proved absent.
 //!
-//! docs/deploy/moving-sessions.md lists the kinds.
+//! docs/reference/proxy.md lists the kinds.
 
 use std::{sync::Arc, time::Duration};
 

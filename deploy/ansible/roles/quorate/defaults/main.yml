@@ -6,7 +6,7 @@
 # One server of each cluster, such as {server: "db1.example:3306", alias: orders, semi_sync: true}.
 # `semi_sync: true` turns semi-sync on unless the cluster has it. By default, no other cluster is failed over.
 quorate_discover: []
-# Keeps the feature level during an upgrade, so that you can roll back (docs/operate/upgrading.md).
+# Keeps the feature level during an upgrade, so that you can roll back (docs/operate/nodes.md).
 quorate_hold_upgrade: false
 # TOML that is merged over the file from `quorate init`.
 quorate_extra_config: ""
