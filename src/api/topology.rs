@@ -65,6 +65,7 @@ async fn check(dispatcher: Dispatcher, input: pb::CheckRequest) -> Result<pb::Ch
         dispatcher.backend.check(&cluster, server.as_ref(), own).await?;
     let choice =
         dispatcher.read_state(|state| choices::finding(state, state.clusters.get(&cluster)?, &nodes));
+    let choice_check = choice.as_ref().map(|choice| choice.check.clone());
     if let Some(choice) = choice.filter(|_| !own) {
         findings.insert(findings.iter().position(|it| it.server == choice.server).unwrap_or(0), choice);
     }
@@ -74,7 +75,9 @@ async fn check(dispatcher: Dispatcher, input: pb::CheckRequest) -> Result<pb::Ch
     };
     warnings.extend(missing_roles(&dispatcher));
     if !own {
-        warnings.extend(problems::as_warnings(&dispatcher, &cluster).await);
+        let others = problems::as_warnings(&dispatcher, &cluster).await;
+        // The open choice already says why no failover would happen.
+        warnings.extend(others.into_iter().filter(|it| Some(&it.check) != choice_check.as_ref()));
     }
     let convert = |all: Vec<CheckFinding>| all.into_iter().map(finding).collect();
     Ok(pb::CheckResponse { findings: convert(findings), servers, nodes, warnings: convert(warnings) })

@@ -365,7 +365,7 @@ mod tests {
             value["tree"][0]["live"].as_object_mut().unwrap().remove("uptime_s");
             value
         };
-        assert_eq!(missing_from(without_uptime), ["Live.uptime_s"]);
+        assert_eq!(missing_from(without_uptime), ["quorate.v1.Live.uptime_s"]);
     }
 
     #[test]

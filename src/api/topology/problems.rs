@@ -161,7 +161,7 @@ pub(super) async fn as_warnings(dispatcher: &Dispatcher, id: &ClusterId) -> Vec<
     let failover = obstacles.filter(is_lasting).map(|it| CheckFinding {
         check: "failover".into(),
         server: String::new(),
-        text: format!("a failover would not happen now: {}", it.text()),
+        text: format!("a failover would not happen now: {}", it.cause),
         mend: it.fix,
         nodes: [dispatcher.backend.node_id()].into(),
     });

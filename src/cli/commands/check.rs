@@ -50,7 +50,8 @@ fn as_text(response: &pb::CheckResponse, paint: Style) -> String {
     for warning in &response.warnings {
         let server = if warning.server.is_empty() { String::new() } else { format!("{}: ", warning.server) };
         let check = paint.warn(&warning.check);
-        text.push_str(&format!("  {check}: {server}{}\n    {}\n", warning.text, warning.mend));
+        text.push_str(&format!("  {check}: {server}{}\n", warning.text));
+        text.extend(warning.mend.lines().map(|line| format!("    {line}\n")));
     }
     match response.findings.is_empty() {
         true if response.warnings.is_empty() => {
