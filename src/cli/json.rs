@@ -11,6 +11,7 @@ use std::{
 };
 
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, ReflectMessage as _, Value as Field};
+use serde::{Serialize, Serializer};
 use serde_json::{Map, Value, json};
 
 use quorate_proto::{POOL, v1 as pb};
@@ -110,8 +111,17 @@ pub fn derive<M: JsonMessage>(message: &M) -> Value {
 }
 
 /// Formats a value with indentation and a final newline.
-pub(crate) fn pretty(value: &Value) -> String {
+pub(crate) fn pretty(value: &impl Serialize) -> String {
     serde_json::to_string_pretty(value).expect("a value has only strings as keys") + "\n"
+}
+
+/// An array whose items are built one at a time while it is written, so that a large fleet's stay in the CPU's cache.
+pub(crate) struct Streamed<I>(pub I);
+
+impl<I: Iterator<Item = Value> + Clone> Serialize for Streamed<I> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(self.0.clone())
+    }
 }
 
 /// Converts a list of messages to an array.

@@ -54,9 +54,9 @@ impl Printer {
     }
 
     /// Prints a response as JSON or as text, as the user requested.
-    fn print(
+    fn print<J: serde::Serialize>(
         &self,
-        json: impl FnOnce() -> serde_json::Value,
+        json: impl FnOnce() -> J,
         human: impl FnOnce(Style) -> String,
     ) -> Result<(), CliError> {
         let text = match self.json {

@@ -74,7 +74,7 @@ async fn try_run(arguments: Vec<String>) -> Result<(), CliError> {
             Err(failed) => return Err(CliError::local(failed.text)),
         };
         // Tabs separate the columns of some commands.
-        let columns: Vec<String> = text.split('\t').map(|column| sanitize(column, false)).collect();
+        let columns: Vec<_> = text.split('\t').map(|column| sanitize(column, false)).collect();
         write_out(&columns.join("\t"))?;
     }
     Ok(())
@@ -113,8 +113,9 @@ async fn run_command(nodes: &Nodes, command: &Command, options: &Options) -> Res
             return Err(ApiError::invalid(format!("{server} is not in the cluster {alias}")));
         }
     }
-    let ApiResponse { status, mut body } =
+    let ApiResponse { status, body } =
         orchestrator::respond(nodes, &ApiRequest::parse(&path, query)?).await?;
+    let mut body = body.into_value();
     if status != 200 {
         return Err(ApiError::new("NOT_SUCCEEDED", body.as_str().unwrap_or("failed")));
     }
@@ -127,5 +128,5 @@ async fn run_command(nodes: &Nodes, command: &Command, options: &Options) -> Res
 
 async fn cluster_name(nodes: &Nodes, hint: &str) -> Result<serde_json::Value, ApiError> {
     let request = ApiRequest::parse(&format!("cluster-info/{}", commands::percent_encode(hint)), Vec::new())?;
-    Ok(orchestrator::respond(nodes, &request).await?.body["ClusterName"].take())
+    Ok(orchestrator::respond(nodes, &request).await?.body.into_value()["ClusterName"].take())
 }

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::{
     analysis,
     group::{ApiError, Group, rpc},
-    instance::{self, Threads, is_fresh},
+    instance::{self, Listing, Threads, is_fresh},
     lookup::{self, Server},
     pseudo_gtid,
     request::ApiRequest,
@@ -96,10 +96,7 @@ async fn members(
         "" => lookup::all(group).await?,
         hint => vec![lookup::cluster(group, hint).await?],
     };
-    let instances = clusters.iter().flat_map(|cluster| {
-        instance::list(cluster, cluster.members.iter().filter(|member| matches(cluster, member)))
-    });
-    ApiResponse::plain(instances.collect::<Vec<_>>())
+    ApiResponse::servers(Listing::new(clusters, matches))
 }
 
 fn is_downtimed(cluster: &pb::Cluster, member: &pb::Member) -> bool {
@@ -158,13 +155,7 @@ async fn search(group: &dyn Group, text: &str) -> ApiResult {
             || lookup::name(cluster).contains(text)
             || member.server_id.to_string() == text
     };
-    let mut found = members(group, "", matches).await?;
-    // Sort by replication depth, then by descending number of replicas.
-    let sort_key = |server: &Value| {
-        (server["ReplicationDepth"].as_u64(), std::cmp::Reverse(server["Replicas"].as_array().map(Vec::len)))
-    };
-    found.body.as_array_mut().into_iter().for_each(|all| all.sort_by_cached_key(sort_key));
-    Ok(found)
+    ApiResponse::servers(Listing::new(lookup::all(group).await?, matches).sorted_by_depth())
 }
 
 /// Returns a cluster's entry in `clusters-info`.

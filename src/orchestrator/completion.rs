@@ -12,7 +12,7 @@ use quorate_proto::v1 as pb;
 
 /// Binlog positions are omitted from a response with more servers than this, because each costs a connection
 /// to the server.
-const POSITIONS_MAX: usize = 100;
+pub const POSITIONS_MAX: usize = 100;
 const POSITION: &str = "SelfBinlogCoordinates";
 const REPAIRS_SOURCES: &str = "HasAutomatedIntermediateMasterRecovery";
 

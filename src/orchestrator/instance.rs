@@ -1,8 +1,12 @@
 //! Builds orchestrator's instance object for a server. Fields that Quorate does not probe get the value that
 //! orchestrator uses for unknown.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::{
+    cmp::Reverse,
+    time::{SystemTime, UNIX_EPOCH},
+};
 
+use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 
 use super::{lookup, pseudo_gtid};
@@ -86,6 +90,52 @@ pub fn list<'a>(cluster: &pb::Cluster, members: impl IntoIterator<Item = &'a pb:
     let mut members: Vec<&pb::Member> = members.into_iter().collect();
     members.sort_by_key(|member| sort_key(&member.address));
     members.into_iter().map(|member| to_json(cluster, member)).collect()
+}
+
+/// Servers of any number of clusters. Each object is built only while it is written, because a large fleet's have a
+/// million fields.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Listing {
+    clusters: Vec<pb::Cluster>,
+    /// The index of each server's cluster, and its own among the members.
+    servers: Vec<(usize, usize)>,
+}
+
+impl Listing {
+    /// Lists the matching servers by cluster, and then by host and port.
+    pub(crate) fn new(
+        clusters: Vec<pb::Cluster>,
+        matches: impl Fn(&pb::Cluster, &pb::Member) -> bool,
+    ) -> Self {
+        let mut servers = Vec::new();
+        for (at, cluster) in clusters.iter().enumerate() {
+            let matching = (0..cluster.members.len()).filter(|it| matches(cluster, &cluster.members[*it]));
+            servers.extend(matching.map(|member| (at, member)));
+        }
+        servers.sort_by_cached_key(|&(at, member)| (at, sort_key(&clusters[at].members[member].address)));
+        Self { clusters, servers }
+    }
+
+    /// Sorts by replication depth, and then by descending number of replicas.
+    pub(crate) fn sorted_by_depth(mut self) -> Self {
+        self.servers.sort_by_cached_key(|&(at, member)| {
+            let (cluster, member) = (&self.clusters[at], &self.clusters[at].members[member]);
+            (member.depth, Reverse(lookup::replicas(cluster, member).count()))
+        });
+        self
+    }
+
+    pub(crate) fn objects(&self) -> impl ExactSizeIterator<Item = Value> {
+        self.servers
+            .iter()
+            .map(|&(at, member)| to_json(&self.clusters[at], &self.clusters[at].members[member]))
+    }
+}
+
+impl Serialize for Listing {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(self.objects())
+    }
 }
 
 /// Returns the key that sorts addresses by host and port.
@@ -204,8 +254,8 @@ pub fn to_json(cluster: &pb::Cluster, member: &pb::Member) -> Value {
         "Problems": problems(member),
     });
     for more in [topology, replication, groups, operations] {
-        if let (Value::Object(all), Value::Object(more)) = (&mut instance, more) {
-            all.extend(more);
+        if let (Value::Object(all), Value::Object(mut more)) = (&mut instance, more) {
+            all.append(&mut more);
         }
     }
     instance

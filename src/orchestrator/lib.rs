@@ -33,13 +33,15 @@ pub use self::{
 pub use self::{
     group::{ApiError, Group, RawCodec, is_read_only, rpc},
     request::ApiRequest,
-    response::ApiResponse,
+    response::{ApiResponse, Body},
 };
 
 /// Handles one request and returns the complete response, which may describe an error.
 pub async fn answer(group: &dyn Group, request: &ApiRequest) -> ApiResponse {
     let mut answer = respond(group, request).await.unwrap_or_else(|failed| ApiResponse::failed(&failed));
-    complete(group, &mut answer.body).await;
+    if let Body::Value(body) = &mut answer.body {
+        complete(group, body).await;
+    }
     answer
 }
 

@@ -56,7 +56,7 @@ async fn local_status(group: &dyn Group) -> Result<pb::GroupStatus, ApiError> {
 async fn leader_check(group: &dyn Group, follower_status: u16) -> ApiResult {
     match group.leads().await? {
         true => ApiResponse::plain("OK"),
-        false => Ok(ApiResponse { status: follower_status, body: json!("Not leader") }),
+        false => Ok(ApiResponse::new(follower_status, "Not leader")),
     }
 }
 
@@ -64,7 +64,7 @@ async fn leader_check(group: &dyn Group, follower_status: u16) -> ApiResult {
 async fn routed(group: &dyn Group) -> ApiResult {
     match group.leads().await? || local_status(group).await?.leader != 0 {
         true => ApiResponse::plain("OK"),
-        false => Ok(ApiResponse { status: NOT_FOUND, body: json!("Not leader") }),
+        false => Ok(ApiResponse::new(NOT_FOUND, "Not leader")),
     }
 }
 

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 
 use super::{ask, nodes, settings, topology};
 use crate::{
@@ -93,20 +94,29 @@ async fn all_clusters(session: &mut Session, stale: bool) -> Result<Vec<pb::Clus
     Ok(all)
 }
 
-fn as_json(status: &show::status::Status<'_>) -> Value {
+#[derive(Serialize)]
+struct StatusJson<C> {
+    clusters: C,
+    group: Value,
+    node_problems: Value,
+    recoveries: Option<Value>,
+    stale: bool,
+}
+
+fn as_json(status: &show::status::Status<'_>) -> impl Serialize {
     let assessments: BTreeMap<&str, _> =
         status.assessments.iter().map(|it| (it.cluster.as_str(), it)).collect();
-    let cluster = |cluster: &pb::Cluster| {
+    let cluster = move |cluster: &pb::Cluster| {
         let mut value = json::cluster(cluster);
         value["automatic_recovery"] = show::status::recovery_mode(cluster, status.settings).into();
         value["assessment"] = assessments.get(cluster.cluster.as_str()).map(|it| json::derive(*it)).into();
         value
     };
-    json!({
-        "group": json::derive(status.group),
-        "clusters": status.clusters.iter().map(cluster).collect::<Value>(),
-        "node_problems": json::derive_all(status.node_problems),
-        "recoveries": status.settings.recoveries.as_ref().map(json::derive),
-        "stale": status.stale,
-    })
+    StatusJson {
+        clusters: json::Streamed(status.clusters.iter().map(cluster)),
+        group: json::derive(status.group),
+        node_problems: json::derive_all(status.node_problems),
+        recoveries: status.settings.recoveries.as_ref().map(json::derive),
+        stale: status.stale,
+    }
 }

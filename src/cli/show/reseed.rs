@@ -145,7 +145,7 @@ impl Progress {
             return text;
         }
         let activity = current_activity(reseed);
-        let line = sanitize(&format!("[{}] {activity}", format_duration(reseed.took_ms)), false);
+        let line = sanitize(&format!("[{}] {activity}", format_duration(reseed.took_ms)), false).into_owned();
         let step = percent(reseed).map(|percent| percent / PIPE_STEP_PERCENT);
         let (last_text, last_step, last_ms) = &self.last_activity;
         let is_overdue = *last_text != activity && reseed.took_ms >= last_ms + PIPE_INTERVAL_MS;

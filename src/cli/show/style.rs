@@ -1,5 +1,7 @@
 //! Terminal colours, and the escaping of all other control characters.
 
+use std::borrow::Cow;
+
 use unicode_width::UnicodeWidthStr as _;
 
 use quorate_model::text::is_printable;
@@ -62,8 +64,8 @@ pub fn width(text: &str) -> usize {
 /// Escapes control characters, so that names, errors and comments from elsewhere cannot manipulate the
 /// terminal. Uses JSON's escapes if `json` is set, and Rust's otherwise. Newlines are kept, and so are the
 /// colours of [`Style`] in text output.
-pub fn sanitize(text: &str, json: bool) -> String {
-    let mut out = String::with_capacity(text.len());
+pub fn sanitize(text: &str, json: bool) -> Cow<'_, str> {
+    let mut out = String::new();
     let mut rest = text;
     while let Some(at) = rest.bytes().position(|byte| !matches!(byte, b' '..=b'~' | b'\n')) {
         let (plain, unusual) = rest.split_at(at);
@@ -90,7 +92,7 @@ pub fn sanitize(text: &str, json: bool) -> String {
             }
         };
     }
-    out + rest
+    if out.is_empty() { rest.into() } else { (out + rest).into() }
 }
 
 #[cfg(test)]
@@ -112,7 +114,7 @@ mod tests {
         );
         assert_eq!(sanitize("\u{9b}2J\u{202e}", false), "\\u{9b}2J\\u{202e}");
         let json = serde_json::json!({ "text": "\x1b[31m \u{9b} \u{202e} \u{e0041} ä" });
-        let printed = sanitize(&format!("{json:#}"), true);
+        let printed = sanitize(&format!("{json:#}"), true).into_owned();
         assert!(printed.chars().all(|c| c == '\n' || is_printable(c)), "{printed}");
         assert_eq!(serde_json::from_str::<serde_json::Value>(&printed).unwrap(), json);
     }

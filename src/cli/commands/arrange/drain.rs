@@ -265,7 +265,7 @@ fn print_datacenter(
         None => format!("{}: {}", name(cluster), to_text(cluster, Style(false))),
         Some(error) => format!("{}: {}\n", name(cluster), error.text),
     };
-    out.print(|| clusters.iter().map(entry).collect(), |_| clusters.iter().map(section).collect())?;
+    out.print(|| clusters.iter().map(entry).collect::<Vec<_>>(), |_| clusters.iter().map(section).collect())?;
     let failed: Vec<&str> = clusters.iter().filter(|cluster| cluster.error.is_some()).map(name).collect();
     if failed.is_empty() {
         return Ok(());

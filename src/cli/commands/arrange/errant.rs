@@ -51,7 +51,7 @@ pub async fn run(session: &mut Session, out: &Printer, target: String) -> Result
                     "transactions": details["transactions"].take(), "unread": details["unread"].take(),
                 })
             };
-            results.iter().map(server_json).collect::<Vec<_>>().into()
+            results.iter().map(server_json).collect::<serde_json::Value>()
         },
         |paint| {
             results
