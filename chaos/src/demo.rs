@@ -8,7 +8,7 @@ use crate::{
     net::{Net, firewall::Cut, reexec},
     node::NodeSpec,
     product::Product,
-    proxy_app::{App, AppWrite, Proxy},
+    proxy_app::{App, AppWrite, Proxy, ledger_ids},
     record::{Outcome, Record},
     run_dir::RunDir,
     server::{Server, options::Tls},
@@ -18,7 +18,6 @@ use crate::{
     wait,
 };
 use anyhow::{Context, Result};
-use std::collections::BTreeSet;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -287,8 +286,7 @@ async fn compare_ledger(env: &mut TestEnv<'_>, confirmed: &[AppWrite]) -> Result
     env.topology.wait_equal(&primary, &replicas, RECOVER_WITHIN).await?;
     let mut of_primary = None;
     for server in [primary].into_iter().chain(replicas) {
-        let ids = server.root(RECOVER_WITHIN).column("SELECT id FROM app.led").await?;
-        let ids = ids.iter().map(|id| id.parse()).collect::<Result<BTreeSet<u64>, _>>()?;
+        let ids = ledger_ids(&server).await?;
         let missing = confirmed.iter().filter(|write| !ids.contains(&write.id)).count();
         let different = ids.symmetric_difference(of_primary.get_or_insert_with(|| ids.clone())).count();
         let result =

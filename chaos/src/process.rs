@@ -15,6 +15,7 @@ use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
 /// The description of a process to start.
+#[derive(Clone)]
 pub struct ProcessSpec {
     /// Name used in messages.
     pub name: String,

@@ -6,14 +6,14 @@ use crate::{
     flavor::Flavor,
     net::Net,
     process::{Proc, ProcessSpec},
-    server::options::Tls,
+    server::{Server, options::Tls},
     sql::{Account, Db, PROXY},
     template,
     test_env::{TestEnv, millis},
     wait,
 };
 use anyhow::{Context, Result, ensure};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
@@ -36,10 +36,10 @@ const DIRECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// A proxy that routes to the primary of the test cluster.
 pub struct Proxy {
     process: Proc,
+    spec: ProcessSpec,
     /// The port on which it listens.
     pub port: u16,
     http_port: u16,
-    log: PathBuf,
 }
 
 /// What a proxy did with the sessions of replaced primaries, according to its metrics.
@@ -119,7 +119,6 @@ impl Proxy {
         let listen = format!("127.0.0.1:{port}={route}");
         let http = format!("127.0.0.1:{http_port}");
         args.extend(["proxy", "--listen", &listen, "--http", &http].map(Into::into));
-        let log = run_file(env, &format!("{name}.log"));
         let password_file = Self::password_file(env);
         if !password_file.exists() {
             std::fs::write(&password_file, PROXY.password)?;
@@ -129,10 +128,19 @@ impl Proxy {
             program,
             args,
             env: vec![("QUORATE_PROXY_PASSWORD_FILE".into(), password_file.display().to_string())],
-            log: log.clone(),
+            log: run_file(env, &format!("{name}.log")),
             namespace: None,
         };
-        Ok(Proxy { process: Proc::start(env.run_dir, spec)?, port, http_port, log })
+        Ok(Proxy { process: Proc::start(env.run_dir, spec.clone())?, spec, port, http_port })
+    }
+
+    /// Stops the proxy as an upgrade would, starts `program` in its place, and waits until that is ready.
+    pub async fn replace(&mut self, env: &TestEnv<'_>, program: PathBuf) -> Result<()> {
+        self.signal(rustix::process::Signal::TERM)?;
+        self.process.wait_end(PROXY_TIMEOUT).await?;
+        self.spec.program = program;
+        self.process = Proc::start(env.run_dir, self.spec.clone())?;
+        self.wait_ready().await
     }
 
     /// Waits until the proxy listens and knows the primary.
@@ -141,7 +149,7 @@ impl Proxy {
             (self.ended() || self.get("/health/ready").await.is_ok()).then_some(())
         });
         ready.await?;
-        ensure!(!self.ended(), "the proxy has exited:\n{}", template::tail(&self.log));
+        ensure!(!self.ended(), "the proxy has exited:\n{}", template::tail(&self.spec.log));
         Ok(())
     }
 
@@ -203,6 +211,12 @@ pub struct AppWrite {
     pub server: u32,
     /// When the acknowledgement came.
     pub at: Instant,
+}
+
+/// Returns the ids in a server's ledger.
+pub async fn ledger_ids(server: &Server) -> Result<BTreeSet<u64>> {
+    let ids = server.root(PROXY_TIMEOUT).column("SELECT id FROM app.led").await?;
+    ids.iter().map(|id| Ok(id.parse()?)).collect()
 }
 
 /// An application that writes continuously and reconnects whenever a write fails.

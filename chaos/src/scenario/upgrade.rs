@@ -1,10 +1,17 @@
-//! A rolling upgrade of the nodes from an earlier release, and its rollback, under load.
+//! A rolling upgrade of the nodes and a proxy from an earlier release, and its rollback, under load.
 
 use super::{Scenario, harmless_partitions::wait_for_write, node_faults::server_settings};
-use crate::{check::one_writer::BURST_GAP_MS, record::Outcome, test_env::TestEnv, wait};
+use crate::{
+    check::one_writer::BURST_GAP_MS,
+    product,
+    proxy_app::{App, Proxy, ledger_ids},
+    record::Outcome,
+    test_env::TestEnv,
+    wait,
+};
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 pub const ALL: &[Scenario] = &[
     Scenario::new(
@@ -38,9 +45,50 @@ enum Release {
     New,
 }
 
+/// An application that knows only the address of a proxy, which is upgraded after the nodes and rolled back before them.
+struct Application {
+    proxy: Proxy,
+    app: App,
+}
+
+impl Application {
+    /// Starts on a proxy of the earlier release.
+    async fn start(env: &TestEnv<'_>) -> Result<Self> {
+        let mut proxy = Proxy::start(env)?;
+        proxy.replace(env, product::previous().context("no earlier release")?).await?;
+        Ok(Self { app: App::start(env, &proxy).await?, proxy })
+    }
+
+    async fn replace_proxy(&mut self, env: &mut TestEnv<'_>, release: Release) -> Result<()> {
+        let program = match release {
+            Release::Earlier => product::previous().context("no earlier release")?,
+            Release::New => env.group.client().0,
+        };
+        env.log_action(format!("the proxy is replaced by {}", program.display()));
+        self.proxy.replace(env, program).await?;
+        self.await_writes(env).await
+    }
+
+    async fn await_writes(&self, env: &TestEnv<'_>) -> Result<()> {
+        let written = self.app.wait_writes(env.primary().server_id(), Instant::now()).await;
+        written.with_context(|| format!("its last error: {:?}", self.app.errors().last()))
+    }
+
+    /// Ends the application, and looks for each of its confirmed rows on the primary.
+    async fn check_ledger(self, env: &mut TestEnv<'_>) -> Result<()> {
+        let confirmed = self.app.finish().await;
+        let ids = ledger_ids(&env.primary()).await?;
+        let missing = confirmed.iter().filter(|write| !ids.contains(&write.id)).count();
+        let result = format!("{missing} of {} rows confirmed through the proxy are missing", confirmed.len());
+        if missing > 0 { &mut env.record.violations } else { &mut env.record.notes }.push(result);
+        Ok(())
+    }
+}
+
 /// Upgrades the nodes. While releases are mixed the group must use only features that both support, and it
 /// raises its feature level after the last node is upgraded and the operator has chosen to keep the failover.
 async fn upgrade(env: &mut TestEnv<'_>) -> Result<()> {
+    let mut application = Application::start(env).await?;
     let settings = server_settings(env).await?;
     let last = env.group.nodes.len() as u64;
     replace_all(env, 1..last, Release::New).await?;
@@ -49,20 +97,24 @@ async fn upgrade(env: &mut TestEnv<'_>) -> Result<()> {
     if settings != server_settings(env).await? {
         env.record.violations.push("replacing nodes changed a server".into());
     }
+    if let Some((_, error)) = application.app.errors().first() {
+        env.record.violations.push(format!("replacing nodes disturbed the application: {error}"));
+    }
     let mut gone = Vec::new();
     for leader in [last, 1] {
         lead(env, leader).await?;
         drain_and_return(env, &gone).await?;
     }
-    fail_over(env, &mut gone, "while releases are mixed").await?;
+    fail_over(env, &application, &mut gone, "while releases are mixed").await?;
     replace_all(env, 2..=last, Release::New).await?;
+    application.replace_proxy(env, Release::New).await?;
     // The cluster is asynchronous, and must not lose its failover unasked.
     await_phase(env, "held").await?;
     expect_refused_finish(env, "--failover-without-semi-sync").await?;
     env.group.json_with_retry(&["nodes", "finish-upgrade", "--failover-without-semi-sync=true"]).await?;
     await_phase(env, "finished").await?;
     drain_and_return(env, &gone).await?;
-    fail_over(env, &mut gone, "under the new release").await
+    fail_over(env, &application, &mut gone, "under the new release").await
 }
 
 /// Drains the primary, and returns it to service as a replica.
@@ -82,6 +134,7 @@ async fn upgrade_and_roll_back(env: &mut TestEnv<'_>) -> Result<()> {
     let last = env.group.nodes.len() as u64;
     let held_level = level_of(&env.group.json_with_retry(&["nodes", "status"]).await?)?;
     let mut gone = Vec::new();
+    let mut application = Application::start(env).await?;
     // One holder is enough. The file stays in place during the rollback.
     env.group.node(1).hold_upgrade()?;
 
@@ -91,29 +144,32 @@ async fn upgrade_and_roll_back(env: &mut TestEnv<'_>) -> Result<()> {
     expect_refused_finish(env, &format!("node {last} must be upgraded")).await?;
     lead(env, 1).await?;
     expect_refused_finish(env, &format!("node {last} must be upgraded")).await?;
-    fail_over(env, &mut gone, "during the upgrade, under a new leader").await?;
+    fail_over(env, &application, &mut gone, "during the upgrade, under a new leader").await?;
     replace(env, last, Release::New).await?;
+    application.replace_proxy(env, Release::New).await?;
     expect_held(env, "held", held_level).await?;
 
     lead(env, last).await?;
     env.log_action("the only node that holds the upgrade dies");
     env.group.node(1).kill().await?;
     expect_refused_finish(env, "node 1 did not respond").await?;
-    fail_over(env, &mut gone, "while the upgrade is held").await?;
+    fail_over(env, &application, &mut gone, "while the upgrade is held").await?;
     env.group.node(1).launch(env.run_dir)?;
     env.group.wait_ready().await?;
     expect_held(env, "held", held_level).await?;
 
+    application.replace_proxy(env, Release::Earlier).await?;
     replace(env, last, Release::Earlier).await?;
     lead(env, last).await?;
     expect_held(env, "mixed", held_level).await?;
-    fail_over(env, &mut gone, "during the rollback, under an earlier leader").await?;
+    fail_over(env, &application, &mut gone, "during the rollback, under an earlier leader").await?;
     replace_all(env, 1..last, Release::Earlier).await?;
     let recoveries = env.group.recoveries().await?;
     let succeeded = recoveries.iter().filter(|recovery| recovery.state == "succeeded").count();
     ensure!(succeeded == gone.len(), "the earlier release knows {succeeded} of {} failovers", gone.len());
 
     replace_all(env, 1..=last, Release::New).await?;
+    application.replace_proxy(env, Release::New).await?;
     expect_held(env, "held", held_level).await?;
     for _ in 0..2 {
         env.group.json_with_retry(&["nodes", "finish-upgrade"]).await?;
@@ -121,11 +177,17 @@ async fn upgrade_and_roll_back(env: &mut TestEnv<'_>) -> Result<()> {
     let level = level_of(&await_phase(env, "finished").await?)?;
     ensure!(level > held_level, "finishing left the feature level at {level}");
     expect_earlier_release_to_stop(env, 1).await?;
-    fail_over(env, &mut gone, "after the upgrade is finished").await
+    fail_over(env, &application, &mut gone, "after the upgrade is finished").await?;
+    application.check_ledger(env).await
 }
 
-/// Kills the primary, adds it to `gone`, and waits for the failover.
-async fn fail_over(env: &mut TestEnv<'_>, gone: &mut Vec<usize>, when: &str) -> Result<()> {
+/// Kills the primary, adds it to `gone`, and waits until the application writes on its successor.
+async fn fail_over(
+    env: &mut TestEnv<'_>,
+    application: &Application,
+    gone: &mut Vec<usize>,
+    when: &str,
+) -> Result<()> {
     if !gone.is_empty() {
         // The cooldown of the previous failover blocks this one until an operator acknowledges it.
         env.group.json_with_retry(&["ack", "--all", "--comment", "upgrading"]).await?;
@@ -143,7 +205,7 @@ async fn fail_over(env: &mut TestEnv<'_>, gone: &mut Vec<usize>, when: &str) -> 
     env.confirm_fault();
     env.await_recovery(gone, since).await?;
     ensure!(env.record.outcome == Outcome::Recovered, "no failover {when}: {}", env.record.reason);
-    Ok(())
+    application.await_writes(env).await
 }
 
 /// Waits until the primary has taken writes for longer than the gap between two bursts. If its predecessor were
