@@ -9,6 +9,7 @@ const REPLICA_SIDE_OFF: [&str; 2] =
     ["SET GLOBAL rpl_semi_sync_replica_enabled=OFF", "SET GLOBAL rpl_semi_sync_slave_enabled=OFF"];
 const SOURCE_SIDE_ON: [&str; 2] =
     ["SET GLOBAL rpl_semi_sync_source_enabled=ON", "SET GLOBAL rpl_semi_sync_master_enabled=ON"];
+const POSITION_OF_BINLOG: &str = "SET GLOBAL gtid_slave_pos=@@GLOBAL.gtid_binlog_pos";
 
 /// In a cluster that has the channel, it may be removed from any server, and started on the published primary.
 pub fn grants(evidence: &Evidence, events: &[Event], statements: &[Statement]) -> Vec<Grant> {
@@ -39,14 +40,16 @@ pub fn grants(evidence: &Evidence, events: &[Event], statements: &[Statement]) -
     grants
 }
 
-/// Returns the grant for the end of any node's fence, which has switched semi-sync off to stop the channel.
+/// Returns the grant for the end of any node's fence, which has switched semi-sync off to stop the channel, and
+/// leaves MariaDB at the position of its own binlog.
 fn fence_grant(events: &[Event], old_primary: usize, started: &Event) -> Option<Grant> {
     let is_end = |e: &&Event| e.kind == "published" || e.kind == "recovery_ended";
     let ended = events.iter().filter(is_end).find(|e| e.recovery == started.recovery)?;
     Some(Grant {
         server: Some(old_primary),
         only: Some(|sql| {
-            sql.split(';').filter(|part| is_changing(part)).all(|part| SOURCE_SIDE_ON.contains(&part.trim()))
+            let mut changes = sql.split(';').map(str::trim).filter(|part| is_changing(part));
+            changes.all(|part| SOURCE_SIDE_ON.contains(&part) || part == POSITION_OF_BINLOG)
         }),
         ..Grant::any("the fence of the outside channel".into(), started.time_ms, ended.time_ms)
     })
