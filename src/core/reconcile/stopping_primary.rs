@@ -39,60 +39,62 @@ fn is_connected(replica: &ServerFacts, primary: &Member) -> bool {
     channel.is_some_and(|channel| channel.receiver == Receiver::Running)
 }
 
-fn connected_replicas<'a>(cx: &Context<'a>, primary: &Member) -> Vec<&'a Member> {
-    cx.members().filter(|(_, facts)| is_connected(facts, primary)).map(|(member, _)| member).collect()
+/// A replica with its facts.
+type Replica<'a, 'f> = (&'a Member, &'f ServerFacts);
+
+fn connected_replicas<'a, 'f>(cx: &'f Context<'a>, primary: &Member) -> Vec<Replica<'a, 'f>> {
+    cx.members().filter(|(_, facts)| is_connected(facts, primary)).collect()
 }
 
-fn read(replicas: &[&Member]) -> Task {
-    Task::Read(vec![replicas.iter().map(|replica| replica.address.clone()).collect()])
+fn read(replicas: &[Replica<'_, '_>]) -> Task {
+    Task::Read(vec![replicas.iter().map(|(replica, _)| replica.address.clone()).collect()])
 }
 
-/// Finds a primary that may be shutting down, and reads the replicas that are still connected.
+/// Finds a primary that may be shutting down. Once its connected replicas have the same transactions, it asks one of them
+/// for prepared XA transactions, whose commit no fence would stop. Any further transaction starts the attempt over.
 pub(super) fn find(cx: &Context<'_>) -> Vec<Finding> {
     let Some((primary, facts)) = stopping(cx) else { return Vec::new() };
     let replicas = connected_replicas(cx, primary);
-    let finding = Finding::new(read(&replicas)).about(&primary.server).version(facts.started_at_s);
+    let held = held_by_all(primary, &replicas).filter(|(held, _)| held.contains(&facts.executed));
+    let task = match &held {
+        Some((_, applied_on)) => Task::Query {
+            addresses: vec![applied_on.address.clone()],
+            sql: SESSIONLESS_TRANSACTIONS.to_owned(),
+        },
+        None => read(&replicas),
+    };
+    let version = (facts.started_at_s, held.map(|(held, _)| held));
+    let finding = Finding::new(task).about(&primary.server).version(version);
     if replicas.is_empty() { Vec::new() } else { vec![finding] }
 }
 
-/// Asks a replica for prepared XA transactions, whose commit no fence would stop, and reads the replicas again. Fences the
-/// primary if there is no such transaction, and the replicas have received nothing more.
+/// Reads the replicas again if there is no such transaction, and fences the primary if they have received nothing more.
 pub(super) fn fence(cx: &Context<'_>, _: &str, responses: &[Response]) -> Option<Task> {
-    let (primary, last_facts) = stopping(cx)?;
+    let (primary, _) = stopping(cx)?;
     let replicas = connected_replicas(cx, primary);
-    let (held, applied_on) = held_by_all(responses.first()?, primary, &replicas)?;
     match responses {
-        [_] => held.contains(&last_facts.executed).then(|| Task::Query {
-            addresses: vec![applied_on.address.clone()],
-            sql: SESSIONLESS_TRANSACTIONS.to_owned(),
-        }),
-        [_, Response::Rows(rows)] => {
-            rows.get(&applied_on.address)?.as_ref().ok()?.is_empty().then(|| read(&replicas))
+        [Response::Rows(rows)] => rows.values().next()?.as_ref().ok()?.is_empty().then(|| read(&replicas)),
+        [_, reading] => {
+            let again = replicas.iter().map(|&(replica, _)| {
+                let facts = reading.facts_at(&replica.address)?.as_ref().ok()?;
+                (replica.identity.matches(&facts.identity) && is_connected(facts, primary))
+                    .then_some((replica, facts))
+            });
+            let (held, _) = held_by_all(primary, &again.collect::<Option<Vec<_>>>()?)?;
+            (held_by_all(primary, &replicas)?.0 == held).then(|| {
+                cx.run(primary, Action::FenceStopping { held: held.to_string() }, AfterStep::Nothing)
+            })
         }
-        [_, _, again] => (held_by_all(again, primary, &replicas)?.0 == held).then(|| {
-            let action = Action::FenceStopping { held: held.to_string() };
-            cx.run(primary, action, AfterStep::Nothing)
-        }),
         _ => None,
     }
 }
 
-/// Returns the transactions that every replica in a reading has, and a replica that has applied them. Returns `None` if
-/// a replica could not be read, or is behind another.
-fn held_by_all<'a>(
-    reading: &Response,
-    primary: &Member,
-    replicas: &[&'a Member],
-) -> Option<(GtidSet, &'a Member)> {
-    let facts_of = |replica: &'a Member| {
-        let facts = reading.facts_at(&replica.address)?.as_ref().ok()?;
-        (replica.identity.matches(&facts.identity) && is_connected(facts, primary))
-            .then_some((replica, facts))
-    };
-    let read: Vec<_> = replicas.iter().copied().map(facts_of).collect::<Option<_>>()?;
-    let sets = || read.iter().map(|(_, facts)| facts.executed_or_received());
+/// Returns the transactions that every replica has, and a replica that has applied them. Returns `None` if a replica is
+/// behind another.
+fn held_by_all<'a>(primary: &Member, replicas: &[Replica<'a, '_>]) -> Option<(GtidSet, &'a Member)> {
+    let sets = || replicas.iter().map(|(_, facts)| facts.executed_or_received());
     let held = sets().reduce(|all, set| all.intersection(&set))?;
     let (applied_on, _) =
-        read.iter().find(|(_, facts)| facts.channels.iter().all(|channel| is_applied(facts, channel)))?;
+        replicas.iter().find(|(_, facts)| facts.channels.iter().all(|channel| is_applied(facts, channel)))?;
     sets().all(|set| held.contains(&set.written_by(&primary.identity))).then_some((held, applied_on))
 }

@@ -26,8 +26,10 @@ use quorate_model::{
 };
 use quorate_session::{Profile, literal};
 
-/// The first interval between polls of a connecting receiver. It doubles up to the maximum.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// The intervals between polls of a connecting receiver, which grow by half. A failover waits for it, and on a local
+/// network MariaDB connects within 3 ms.
+const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(1);
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The offset of the first event in a binlog file.
@@ -466,7 +468,7 @@ async fn poll_until_connected(
     mut facts: ServerFacts,
     settings: &mut ChannelSettings,
 ) -> Result<ServerFacts, ConnectFailure> {
-    let (mut interval, mut time_left_at_failure) = (POLL_INTERVAL, None);
+    let (mut interval, mut time_left_at_failure) = (FIRST_POLL_INTERVAL, None);
     loop {
         let Some(found) = channel(&facts, name) else {
             return Err(run.unknown("the replication channel no longer exists".to_owned()).into());
@@ -508,7 +510,7 @@ async fn poll_until_connected(
             }
             _ => run.sleep(interval).await,
         }
-        interval = (interval * 2).min(MAX_POLL_INTERVAL);
+        interval = (interval * 3 / 2).min(MAX_POLL_INTERVAL);
         facts = run.facts().await?;
     }
 }
