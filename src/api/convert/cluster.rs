@@ -170,6 +170,7 @@ pub(crate) fn node_problem(problem: &ProblemView) -> pb::Problem {
 /// Returns a cluster's entry in the cluster list, except for its readiness. `problems` are the codes of its problems.
 pub fn summary(state: &State, cluster: &Cluster, problems: Vec<String>) -> pb::ClusterSummary {
     pb::ClusterSummary {
+        inherits_policy: !state.cluster_policies.contains_key(&cluster.id),
         cluster: cluster.id.0.clone(),
         alias: cluster.alias.clone().unwrap_or_default(),
         flavor: cluster.flavor.to_string(),

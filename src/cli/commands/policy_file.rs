@@ -76,19 +76,18 @@ async fn read_current(session: &mut Session) -> Result<Current, CliError> {
     let request = pb::ListClustersRequest { stale, ..Default::default() };
     let clusters = ask!(session, topology, list_clusters, request)?.clusters;
     let mut overrides = BTreeMap::new();
-    for cluster in &clusters {
+    for cluster in clusters.iter().filter(|cluster| !cluster.inherits_policy) {
         let request = pb::GetClusterPolicyRequest { cluster: cluster.cluster.clone(), stale };
         let own = ask!(session, policy, get_cluster_policy, request)?;
-        let effective = own.policy.unwrap_or_default();
-        if effective.version != document.version {
-            let text = "the policy was changed while it was being read; run the command again";
-            return Err(CliError::new(EXIT_FAILED, "OUTDATED", text));
-        }
-        let mut keys = decode(&effective)?.keys();
+        let mut keys = decode(&own.policy.unwrap_or_default())?.keys();
         keys.retain(|key, _| own.group_values.iter().any(|setting| setting.key == *key));
         if !keys.is_empty() {
             overrides.insert(name_of(cluster).to_owned(), keys);
         }
+    }
+    if ask!(session, policy, get_policy, pb::GetPolicyRequest { stale })?.version != document.version {
+        let text = "the policy was changed while it was being read; run the command again";
+        return Err(CliError::new(EXIT_FAILED, "OUTDATED", text));
     }
     let policy = FullPolicy { group: decode(&document)?, clusters: overrides };
     Ok(Current { policy, version: document.version, feature_level, clusters })

@@ -7,7 +7,9 @@ use tokio::time::Instant;
 
 use super::NodeBackend;
 use crate::{observe::observer::ProbeSnapshot, serve::readings::Line};
-use quorate_api::backend::{CheckFinding, CheckReport, Failure, GROUP_CHECK, PROBLEMS_CHECK, ProblemView};
+use quorate_api::backend::{
+    Backend as _, CheckFinding, CheckReport, Failure, GROUP_CHECK, PROBLEMS_CHECK, ProblemView,
+};
 use quorate_core::{
     analysis::{
         Code, Severity,
@@ -31,6 +33,9 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a check waits for the first inventory of a server.
 const INVENTORY_TIMEOUT: Duration = Duration::from_millis(2_500);
+/// How long the records may take to catch up with a cluster's last event, and with a change that only an inventory shows.
+const SETTLE_AFTER_EVENT_MS: u64 = 5_000;
+const SETTLE_AFTER_INVENTORY: Duration = Duration::from_millis(600);
 /// Disk sync time, in microseconds, above which the disk is reported as slow. Every commit of the group waits
 /// for a sync.
 const SYNC_MAX_US: u64 = 20_000;
@@ -125,10 +130,20 @@ impl NodeBackend {
         };
         let Some(cluster) = doubtful() else { return };
         self.observer.inventory(cluster.members.into_keys().collect()).await;
-        let deadline = Instant::now() + INVENTORY_TIMEOUT;
-        while doubtful().is_some() && Instant::now() < deadline {
+        let began = Instant::now();
+        let limit = || if self.has_recent_event(id) { INVENTORY_TIMEOUT } else { SETTLE_AFTER_INVENTORY };
+        while doubtful().is_some() && began.elapsed() < limit() {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
+    }
+
+    fn has_recent_event(&self, id: &ClusterId) -> bool {
+        let Some(now_ms) = self.log_now_ms() else { return true };
+        self.raft.read(|state| {
+            let mut recent =
+                state.audit.iter().rev().take_while(|it| it.at_ms + SETTLE_AFTER_EVENT_MS > now_ms);
+            recent.any(|event| event.cluster.as_ref().is_none_or(|cluster| cluster == id))
+        })
     }
 
     /// Returns the current problems, except those that a finding already describes.
