@@ -69,3 +69,35 @@ impl ApiResponse {
         Self::new(status, json!({ "Code": "ERROR", "Message": failed.text, "Details": failed.details }))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use quorate_proto::v1 as pb;
+
+    use super::*;
+
+    /// Returns a cluster whose primary has the last address.
+    fn cluster(number: usize) -> pb::Cluster {
+        let member = |port: u16| pb::Member {
+            address: format!("db{number}:{port}"),
+            depth: u32::from(port < 10),
+            ..Default::default()
+        };
+        pb::Cluster { members: [10, 9, 8].map(member).into(), ..Default::default() }
+    }
+
+    #[test]
+    fn a_long_list_is_written_like_a_short_one() {
+        for count in [2, POSITIONS_MAX] {
+            let listing = Listing::new((0..count).map(cluster).collect(), |_, _| true).sorted_by_depth();
+            let body = ApiResponse::servers(listing).unwrap().body;
+            assert_eq!(matches!(body, Body::Servers(_)), count == POSITIONS_MAX);
+            let written = serde_json::to_value(&body).unwrap();
+            assert_eq!(written.as_array().unwrap().len(), 3 * count);
+            let keys = [0, 1, count, count + 1].map(|at| written[at]["Key"].clone());
+            let expected = ["db0:10", "db1:10", "db0:8", "db0:9"].map(crate::instance::key);
+            assert_eq!(keys, expected);
+            assert_eq!(written, body.into_value());
+        }
+    }
+}

@@ -246,3 +246,21 @@ fn bind_unix(path: &Path) -> io::Result<UnixListener> {
     fs::set_permissions(path, fs::Permissions::from_mode(0o777))?;
     Ok(listener)
 }
+
+#[cfg(test)]
+mod tests {
+    use quorate_model::address::Address;
+    use rustix::net::sockopt::{socket_keepalive, tcp_keepidle, tcp_nodelay};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_accepted_connection_has_keepalive_and_no_delay() {
+        let socket = bind(&ListenAddress::Tcp(Address::new("127.0.0.1", 0))).await.unwrap();
+        let listener = tokio::net::TcpListener::from_std(socket.into()).unwrap();
+        let _client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let (accepted, _) = listener.accept().await.unwrap();
+        assert!(socket_keepalive(&accepted).unwrap() && tcp_nodelay(&accepted).unwrap());
+        assert_eq!(tcp_keepidle(&accepted).unwrap().as_secs(), 30);
+    }
+}
