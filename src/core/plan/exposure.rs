@@ -9,7 +9,11 @@ use crate::{
         observation::{Observation, ProbeResult},
     },
     replicated::State,
-    structure::{Cluster, Durability, desired::waits_without_ackers},
+    structure::{
+        Cluster, Durability,
+        desired::waits_without_ackers,
+        starts::{PrimaryRun, ServerStart, WriteMode},
+    },
 };
 use quorate_model::{
     facts::{ServerFacts, is_same_start},
@@ -23,11 +27,6 @@ const WAITING_AFTER_MS: u64 = 1_000;
 const CRASH_WITHIN_MS: u64 = 2_000;
 
 impl State {
-    /// Returns the recorded evidence about the present primary.
-    pub(crate) fn recorded_exposure(&self, cluster: &Cluster) -> Option<&Exposure> {
-        self.exposures.get(&cluster.id).filter(|it| it.epoch == cluster.epoch)
-    }
-
     /// Returns what the log and the voters' watermarks show about the present primary.
     pub fn exposure(&self, cluster: &Cluster, watermarks: &Watermarks) -> Option<Exposure> {
         let seen = watermarks.get(cluster.primary.as_ref()?).and_then(|it| it.exposure.as_ref());
@@ -71,6 +70,7 @@ impl Observation {
         // A recovery stops the ackers itself, and its fence disconnects the clients before it ends their commits.
         let is_recovering = cluster.active_recovery.is_some();
         let has_released = match tracker.last {
+            _ if was_open_during_recovery(cluster, facts) => true,
             LastReading::Weakened => true,
             LastReading::Waiting if has_restarted => true,
             _ => !is_recovering && counts.is_some_and(|(before, now)| before != now),
@@ -96,6 +96,20 @@ impl Observation {
             released: released.clone().unwrap_or_else(|| GtidSet::empty(facts.identity.flavor)),
         })
     }
+}
+
+/// Returns whether the primary may have taken writes without semi-sync while a recovery ran. After a restart, that recovery's
+/// fence can come before any probe.
+fn was_open_during_recovery(cluster: &Cluster, facts: &ServerFacts) -> bool {
+    let is_recovering = cluster.active_recovery.is_some();
+    let may_have_started_writable = |run: PrimaryRun| {
+        let start = cluster.primary.as_ref().and_then(|primary| cluster.starts.servers.get(primary));
+        (is_recovering || run.mode == WriteMode::LeftReadOnly)
+            && facts.started_at_s.is_some_and(|now| !is_same_start(run.started_at_s, now))
+            && !start.is_some_and(ServerStart::starts_read_only)
+    };
+    (is_recovering && facts.writable() || cluster.primary_run().is_some_and(may_have_started_writable))
+        && durability::weakness(&facts.semi_sync).is_some()
 }
 
 /// Rules out a shutdown of a primary whose commits were waiting, if its ackers have lost it too soon for that.

@@ -136,14 +136,18 @@ pub(super) fn check(
     // A majority outweighs one node's reading, which may be from just before the end.
     let is_reported_dead = recovery.code.is_some_and(|code| code != Code::PrimaryCannotCommit);
     let primary = if is_reported_dead { PrimaryState::Unreachable } else { inputs.primary };
-    if recovery.waived.contains(&Waiver::Loss)
-        || state.has_given_up_primary(cluster, successor.member)
-        || primary == PrimaryState::Fenced && successor.lacks_nothing
+    if recovery.waived.contains(&Waiver::Loss) || primary == PrimaryState::Fenced && successor.lacks_nothing {
+        return Ok(());
+    }
+    let exposure = state.exposure(cluster, &inputs.marks).filter(|_| recovery.semi_sync.is_some());
+    // The failover that is resumed had its proof. What the primary has confirmed since must be on record, to be reported.
+    if state.has_given_up_primary(cluster, successor.member)
+        && (state.has_released_beyond(cluster, successor.held)
+            || exposure.as_ref().is_none_or(|it| successor.held.contains(&it.released)))
     {
         return Ok(());
     }
     refusal(state, cluster).map_or(Ok(()), Err)?;
-    let exposure = state.exposure(cluster, &inputs.marks).filter(|_| recovery.semi_sync.is_some());
     let Some(exposure) = exposure else { return Ok(()) };
     let address = &recovery.old_primary.address;
     let missing = exposure.released.subtract(successor.held);

@@ -6,7 +6,7 @@ use super::{
     Change, Recovery, RecoveryKind, State, StepRecord,
     recovery::{StepResult, Waiver},
 };
-use crate::step::StepEnd;
+use crate::{analysis::exposure::Exposure, step::StepEnd, structure::Cluster};
 use quorate_model::{facts::ServerFacts, gtid::GtidSet, server::Flavor};
 
 /// The name of the step that describes the comparison of the old primary with the new one.
@@ -45,6 +45,16 @@ pub enum LossVerdict {
 }
 
 impl State {
+    /// Returns the recorded evidence about the present primary.
+    pub(crate) fn recorded_exposure(&self, cluster: &Cluster) -> Option<&Exposure> {
+        self.exposures.get(&cluster.id).filter(|it| it.epoch == cluster.epoch)
+    }
+
+    /// Returns whether the log shows that the primary may have confirmed commits without an acknowledgement, beyond `held`.
+    pub(crate) fn has_released_beyond(&self, cluster: &Cluster, held: &GtidSet) -> bool {
+        self.recorded_exposure(cluster).is_some_and(|it| !held.contains(&it.released))
+    }
+
     /// Returns the command that records what a fence of a recovery's old primary has measured, if anything.
     pub fn record_of_fence(&self, recovery: u64, end: &StepEnd) -> Option<Change> {
         let facts = end.facts()?;

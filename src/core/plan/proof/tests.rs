@@ -11,7 +11,10 @@ use crate::{
     },
     replicated::{Command, RecoveryKind, state::FEATURE_LEVEL},
     samples::{self, id},
-    structure::desired::FOREVER_MS,
+    structure::{
+        desired::FOREVER_MS,
+        starts::{PrimaryRun, WriteMode},
+    },
 };
 use quorate_model::{facts::SemiSync, server::Flavor};
 
@@ -162,6 +165,27 @@ fn a_primary_that_goes_while_commits_wait_is_awaited() {
         wait_for(it, Some(0));
     });
     assert_refused(&fixture, "a shutdown would have confirmed them");
+}
+
+#[test]
+fn a_fence_does_not_hide_that_a_primary_may_have_restarted_writable() {
+    for starts_read_only in [false, true] {
+        let mut fixture = protected();
+        let (epoch, cluster) = (fixture.cluster().epoch, fixture.cluster_mut());
+        cluster.starts.primary = Some(PrimaryRun { epoch, started_at_s: 1_000, mode: WriteMode::Writable });
+        cluster.starts.servers.entry(id(1)).or_default().persisted = starts_read_only;
+        cluster.active_recovery = Some(1);
+        read(&mut fixture, |it| {
+            it.set_position(1, 11);
+            (it.facts(1).started_at_s, it.facts(1).read_only) = (Some(2_000), true);
+            it.facts(1).semi_sync = SemiSync::default();
+        });
+        fixture.cluster_mut().active_recovery = None;
+        match starts_read_only {
+            true => assert_allowed(&fixture),
+            false => assert_refused(&fixture, "may have confirmed commits without an acknowledgement"),
+        }
+    }
 }
 
 #[test]

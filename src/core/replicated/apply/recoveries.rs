@@ -339,6 +339,8 @@ impl State {
         let loss = recovery.loss_summary().unwrap_or_default();
         let opens_late = decision.lacks_ackers() && ApplyRule::OpensLate.holds_at(self.feature_level);
         let new = decision.candidate.clone();
+        let has_released = |cluster| self.has_released_beyond(cluster, &decision.must_hold);
+        let semi_sync = semi_sync && !self.clusters.get(&cluster_id).is_some_and(has_released);
         self.restart_rejoins(&cluster_id);
         self.record_demotion(&cluster_id, &old.server);
         let stays_read_only = ApplyRule::ReadOnlyInherited.holds_at(self.feature_level)
