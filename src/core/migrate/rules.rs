@@ -84,6 +84,8 @@ rules! {
     StartingAckerRetired = 14,
     /// A repair that enables an acker waits only for operations that change the same replica.
     NewAckerFirst = 14,
+    /// A promotion lists the old primary among the desired ackers.
+    OldPrimaryListed = 14,
 }
 
 impl ApplyRule {

@@ -94,15 +94,10 @@ pub(super) fn adopt(cx: &Context<'_>) -> Vec<Finding> {
 /// Updates the desired replica-side settings from what the members have enabled.
 fn adopt_ackers(cx: &Context<'_>, desired: &mut Desired) {
     let policy = cx.policy.semi_sync_ackers;
-    // Primaries are listed too, so that they acknowledge as replicas. One can be replaced before this rule has seen it.
-    if policy == Ackers::Enough || desired.across_datacenters {
-        for member in cx.cluster.members.values().filter(|it| cx.is_primary(&it.server) || it.is_replaced()) {
-            desired.ackers.entry(member.server.clone()).or_insert(true);
-        }
-    }
     for (member, facts) in cx.members() {
         let (server, is_enabled) = (&member.server, facts.semi_sync.replica_enabled == Some(true));
-        if is_enabled {
+        // The primary is listed too, so that it acknowledges if it becomes a replica.
+        if is_enabled || cx.is_primary(server) && desired.lists_primaries(policy) {
             desired.ackers.entry(server.clone()).or_insert(true);
         }
         if policy == Ackers::AsTheyAre

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::Durability;
 use quorate_model::{
     facts::{Receiver, SemiSync, ServerFacts},
+    policy::Ackers,
     server::ServerId,
 };
 
@@ -150,6 +151,11 @@ impl Desired {
     /// Returns whether nothing was ever requested.
     pub fn is_default(&self) -> bool {
         *self == Self::default()
+    }
+
+    /// Returns whether a primary is to acknowledge once it has become a replica.
+    pub fn lists_primaries(&self, policy: Ackers) -> bool {
+        policy == Ackers::Enough || self.across_datacenters
     }
 
     /// Returns the other member of the pair that `server` belongs to.

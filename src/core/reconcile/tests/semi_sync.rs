@@ -219,7 +219,6 @@ pub const TABLES: &[Table] = &[
         ("its configuration undoes `semi-sync off`", |w| w.cluster().desired.semi_sync = SemiSyncGoal::Off, NOTHING),
         ("a restart switched it off", |w| w.set_semi_sync_source(1, false), NOTHING),
         ("a new replica acknowledges", |w| w.add(4), "000000000004\"): true"),
-        ("a primary was replaced before it was listed", |w| { w.kill(3); w.member(3).state = MemberState::Replaced; w.cluster().desired.ackers.remove(&id(3)); }, "SetDesired"),
         ("a pair was set up by hand", |w| w.follow(1, 2), "pair: Some"),
         ("an operator has reversed the roles", |w| { w.follow(1, 2); w.facts(2).channels.clear(); }, NOTHING),
         ("an operator is reversing them", |w| { w.follow(1, 2); w.set_read_only(1, true); }, NOTHING),

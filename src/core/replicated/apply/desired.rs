@@ -17,6 +17,20 @@ use crate::{
 use quorate_model::server::{ClusterId, ServerId};
 
 impl State {
+    /// Lists a primary that is being replaced among the desired ackers, which the reconciler may not have done yet.
+    pub(super) fn list_old_primary(&mut self, id: &ClusterId, server: &ServerId) {
+        let (policy, level) = (self.policy_of(id).semi_sync_ackers, self.feature_level);
+        let Some(cluster) = self.clusters.get_mut(id) else { return };
+        let has_semi_sync =
+            cluster.desired.semi_sync.acks().is_some() || !cluster.durability.ackers().is_empty();
+        if has_semi_sync
+            && cluster.desired.lists_primaries(policy)
+            && ApplyRule::OldPrimaryListed.holds_at(level)
+        {
+            cluster.desired.ackers.entry(server.clone()).or_insert(true);
+        }
+    }
+
     /// Makes the result of an operator's finished operation the desired state.
     pub(super) fn adopt_operation_result(&mut self, operation: &Operation) {
         if !ApplyRule::DesiredState.holds_at(self.feature_level) || operation.status != OperationStatus::Done
@@ -210,6 +224,7 @@ mod tests {
     use crate::{
         plan::arrange::Plan,
         replicated::{Change, Command, Outcome},
+        replicated::{Recovery, recovery::Phase},
         samples::{self, id},
         structure::Durability,
     };
@@ -268,6 +283,17 @@ mod tests {
         run(&mut state, 1, ServerCommand::WaitForAcks { acks: 0 }, false);
         let desired = &cluster(&state).desired;
         assert_eq!((desired.semi_sync, desired.ackers.len()), (SemiSyncGoal::Off, 0));
+    }
+
+    #[test]
+    fn a_primary_that_is_replaced_right_after_semi_sync_on_will_acknowledge() {
+        let mut state = state(FEATURE_LEVEL, Durability::Async);
+        run(&mut state, 2, acknowledge(true), false);
+        run(&mut state, 1, ServerCommand::WaitForAcks { acks: 1 }, false);
+        let (phase, decision) = (Phase::Intent, Some(samples::decision(2)));
+        state.recoveries.insert(0, Recovery { phase, decision, ..samples::recovery(Flavor::MySql) });
+        assert!(matches!(apply(&mut state, 0, Change::Publish { recovery: 0 }), Outcome::Done { .. }));
+        assert_eq!(cluster(&state).desired.ackers.get(&id(1)), Some(&true));
     }
 
     #[test]

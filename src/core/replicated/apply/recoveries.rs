@@ -343,6 +343,7 @@ impl State {
         let semi_sync = semi_sync && !self.clusters.get(&cluster_id).is_some_and(has_released);
         self.restart_rejoins(&cluster_id);
         self.record_demotion(&cluster_id, &old.server);
+        self.list_old_primary(&cluster_id, &old.server);
         let stays_read_only = ApplyRule::ReadOnlyInherited.holds_at(self.feature_level)
             && self.clusters.get(&cluster_id).is_some_and(Cluster::is_read_only_by_request);
         let cluster = self.cluster_mut(&cluster_id)?;
