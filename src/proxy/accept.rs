@@ -184,6 +184,10 @@ async fn accept(socket: Arc<Socket>, listener: Arc<Listener>, workers: Arc<Worke
             continue;
         };
         deadline = None;
+        // A client may have connected to systemd's socket before that had the options.
+        if !is_unix && matches!(listener.spec.address, ListenAddress::Systemd(_)) {
+            let _ = set_options(&client);
+        }
         match is_unix {
             true => workers.spawn(serve_unix(client, listener.clone(), permit)),
             false => workers.spawn(serve_tcp(client, listener.clone(), permit)),
@@ -224,11 +228,15 @@ async fn bind(at: &ListenAddress) -> anyhow::Result<OwnedFd> {
     rustix::io::ioctl_fionbio(&socket, true)?;
     // Accepted connections inherit these options.
     if socket_domain(&socket)? != AddressFamily::UNIX {
-        keepalive::enable(&socket)?;
-        set_tcp_nodelay(&socket, true)?;
+        set_options(&socket)?;
     }
     listen(&socket, BACKLOG)?;
     Ok(socket)
+}
+
+fn set_options(socket: &OwnedFd) -> io::Result<()> {
+    keepalive::enable(socket)?;
+    Ok(set_tcp_nodelay(socket, true)?)
 }
 
 /// Binds a Unix socket, replacing a stale socket file. The file is world-writable, because the servers

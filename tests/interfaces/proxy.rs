@@ -296,6 +296,16 @@ async fn socket_activation_serves_clients_that_connected_before_the_start() {
     shell.envs([("LISTEN_FDS", "1"), ("LISTEN_FDNAMES", "orders")]).stdin(OwnedFd::from(socket));
     let _proxy = Proxy(shell.spawn().unwrap());
     assert_eq!(early.read_line().await, "primary");
+    // The kernel lists timer 2 for a connection with keepalive, once its data is acknowledged.
+    let has_keepalive = |line: &str| {
+        let fields: Vec<&str> = line.split_whitespace().collect();
+        fields[1].ends_with(&format!(":{:04X}", at.port())) && fields[5].starts_with("02:")
+    };
+    let until = Instant::now() + DEADLINE;
+    while !std::fs::read_to_string("/proc/net/tcp").unwrap().lines().any(has_keepalive) {
+        assert!(Instant::now() < until, "a client that connected before the proxy started has no keepalive");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
