@@ -104,7 +104,9 @@ impl Bundle {
         add!("credentials", credentials::client, list_credentials, ListCredentialsRequest {}, |list| {
             derive_all(&list.clusters)
         });
-        add!("problems", topology, list_problems, ListProblemsRequest {}, |list| derive_all(&list.problems));
+        let problems = add!("problems", topology, list_problems, ListProblemsRequest {}, |list| derive_all(
+            &list.problems
+        ));
         add!("events", events, list_events, ListEventsRequest { limit: EVENTS, newest: true }, |list| {
             derive_all(&list.events)
         });
@@ -127,7 +129,8 @@ impl Bundle {
         let list = add!("clusters", topology, list_clusters, ListClustersRequest { servers: true }, |list| {
             derive_all(&list.clusters)
         });
-        let (detailed, omitted) = most_relevant(list.map(|list| list.clusters).unwrap_or_default());
+        let (detailed, omitted) =
+            most_relevant(list.unwrap_or_default().clusters, &problems.unwrap_or_default().problems);
         if omitted > 0 {
             let why = format!(
                 "only {CLUSTERS} clusters are described in detail, and clusters.json lists the other {omitted}"
@@ -177,9 +180,10 @@ impl Bundle {
     }
 }
 
-/// Returns the ids of the clusters to describe, with problems first, and the number of the others.
-fn most_relevant(mut clusters: Vec<pb::ClusterSummary>) -> (Vec<String>, usize) {
-    clusters.sort_by_key(|cluster| cluster.problems.is_empty());
+/// Returns the ids of the clusters to describe, and the number of the others. `problems` has the most severe first.
+fn most_relevant(mut clusters: Vec<pb::ClusterSummary>, problems: &[pb::Problem]) -> (Vec<String>, usize) {
+    let ranks: BTreeMap<_, _> = problems.iter().enumerate().rev().map(|(at, it)| (&it.cluster, at)).collect();
+    clusters.sort_by_key(|cluster| ranks.get(&cluster.cluster).copied().unwrap_or(usize::MAX));
     let omitted = clusters.len().saturating_sub(CLUSTERS);
     (clusters.into_iter().take(CLUSTERS).map(|cluster| cluster.cluster).collect(), omitted)
 }
@@ -227,13 +231,12 @@ mod tests {
     }
 
     #[test]
-    fn a_large_fleets_bundle_describes_the_clusters_with_problems() {
-        let cluster = |n: usize| quorate_proto::v1::ClusterSummary {
-            cluster: n.to_string(),
-            problems: if n == 1_999 { vec!["DeadPrimary".into()] } else { Vec::new() },
-            ..Default::default()
-        };
-        let (ids, omitted) = super::most_relevant((0..2_000).map(cluster).collect());
-        assert_eq!((&*ids[0], ids.len(), omitted), ("1999", 25, 1_975));
+    fn a_large_fleets_bundle_describes_the_clusters_with_the_worst_problems() {
+        use quorate_proto::v1::{ClusterSummary, Problem};
+        let cluster = |n: usize| ClusterSummary { cluster: n.to_string(), ..Default::default() };
+        let problem = |n: usize| Problem { cluster: n.to_string(), ..Default::default() };
+        let problems: Vec<_> = [1_999].into_iter().chain(100..2_000).map(problem).collect();
+        let (ids, omitted) = super::most_relevant((0..2_000).map(cluster).collect(), &problems);
+        assert_eq!((&*ids[0], &*ids[1], ids.len(), omitted), ("1999", "100", 25, 1_975));
     }
 }
