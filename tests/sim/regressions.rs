@@ -139,6 +139,7 @@ const SECOND_FAULT: &[(u64, &str)] = &[
 
 /// Tier A seeds that run like any other seed, but always at the current feature level. New regression seeds belong here.
 const COMPLETE: &[(u64, &str)] = &[
+    (11006031, "the acker of a cancelled failover does not vouch for its candidate's errant write"),
     (9951699, "a resumed failover reports what its old primary confirmed without semi-sync after a restart"),
     (8706993, "a full primary that has just started is not probed in a tight loop"),
     (8704335, "a queued drain does not forbid the promotion of the only server that has every write"),

@@ -34,8 +34,8 @@ pub(super) fn held_by_old_primary(state: &State, recovery: &Recovery, inputs: &D
 }
 
 /// Returns the errant transactions of a replica. Another replica that has them shows that they came through the old
-/// primary, unless it is below their writer. Servers that only a dry run reads show nothing, or the dry run would choose
-/// another candidate than the recovery.
+/// primary, unless it is below their writer, or an earlier recovery has put it there for a while. Servers that only a dry
+/// run reads show nothing, or the dry run would choose another candidate than the recovery.
 pub(super) fn of(
     state: &State,
     cluster: &Cluster,
@@ -52,6 +52,7 @@ pub(super) fn of(
             is_read
                 && !is_involved(other)
                 && !second_tier::source(cluster, recovery, other).is_some_and(is_involved)
+                && !writer.is_some_and(|writer| may_have_followed(state, recovery, other, writer))
         };
         let witnesses =
             cluster.members.values().filter(is_witness).filter_map(|it| inputs.facts.get(&it.server));
@@ -78,6 +79,18 @@ pub(super) fn of(
         cluster,
         &member.server,
     )))
+}
+
+/// Returns whether an earlier attempt to replace the same primary may have pointed `replica` at `candidate`.
+fn may_have_followed(state: &State, recovery: &Recovery, replica: &Member, candidate: &Member) -> bool {
+    let has_chosen = |earlier: &Recovery| {
+        earlier.decision.as_ref().is_some_and(|it| it.candidate.server == candidate.server)
+            || earlier.passed_over.iter().any(|it| it.server == candidate.server)
+    };
+    state
+        .recoveries_of(&recovery.cluster)
+        .filter(|earlier| earlier.epoch == recovery.epoch && earlier.id != recovery.id)
+        .any(|earlier| has_chosen(earlier) && state.may_have_moved_early(earlier, &replica.server))
 }
 
 /// Returns why a candidate may be promoted only with the waiver `loss`, and what an operator can do.
