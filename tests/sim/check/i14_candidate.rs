@@ -219,10 +219,16 @@ impl Candidate {
         let mut others = others.filter(|other| {
             stopped(&other.server) && !was_passed_over(&other.server) && !failed(&other.server)
         });
-        // An abandoned candidate may have restarted writable, and have sent errant writes to its ackers.
+        // An abandoned candidate may have restarted writable or been written on, and have sent errant writes to its ackers.
         let without_errant = |gtids: GtidSet| {
-            let abandoned =
-                record.passed_over.iter().filter_map(|p| world.group.state.find_server(&p.server.0).ok());
+            let recoveries = world.group.state.recoveries.values();
+            let cancelled = recoveries
+                .filter(|it| (it.epoch, it.ending) == (record.epoch, Some(Ending::Cancelled)))
+                .filter_map(|it| Some(&it.decision.as_ref()?.candidate))
+                .filter(|it| world.server_at(&it.address).is_some_and(|no| world.errant.contains_key(&no)));
+            let abandoned = (record.passed_over.iter().map(|it| &it.server))
+                .chain(cancelled.map(|it| &it.server))
+                .filter_map(|server| world.group.state.find_server(&server.0).ok());
             abandoned.fold(gtids.subtract(&local_by_position(world)), |rest, (_, member)| {
                 rest.subtract(&rest.written_by(&member.identity).subtract(&decision.must_hold))
             })
