@@ -91,6 +91,7 @@ fn the_systemd_unit_passes_valid_arguments() {
         assert_eq!(run.status.code(), Some(1), "{stderr}");
         assert!(stderr.contains("/nonexistent/quorate.toml cannot be read"), "{stderr}");
     }
+    assert_eq!(values_of("SystemCallFilter").last().unwrap(), "setpriority", "a node calls it at its start");
     assert_eq!(values_of("StateDirectory"), ["quorate"]);
     assert!(shipped("quorate.toml").contains("data_dir = \"/var/lib/quorate\""));
     assert_eq!(unit["Install"], [("WantedBy".to_owned(), "multi-user.target".to_owned())]);
