@@ -206,6 +206,17 @@ pub fn is_connection_error(number: u32) -> bool {
     matches!(number, 2002 | 2003 | 2005 | 2006 | 2012 | 2013 | 2055 | 1053 | 1158..=1161)
 }
 
+/// Returns whether a receiver has stopped at the incomplete event that a crash leaves at the end of a MariaDB binlog. By GTID,
+/// its next connection begins after that file. Only the server's text tells this error from a missing binlog.
+pub(crate) fn is_at_torn_binlog(channel: &Channel) -> bool {
+    let is_torn = |(number, text): &(u32, String)| {
+        *number == 1236 && text.contains("binlog truncated in the middle of event")
+    };
+    channel.by_gtid
+        && channel.receiver == Receiver::Stopped
+        && channel.receiver_error.as_ref().is_some_and(is_torn)
+}
+
 /// Returns whether a receiver tries to connect and does not reach its source. An attempt that hangs has no error yet.
 pub(crate) fn fails_to_connect(channel: &Channel) -> bool {
     channel.receiver == Receiver::Connecting

@@ -16,7 +16,7 @@ use crate::{
     analysis::{
         observation::Observation,
         receiver,
-        replica_evidence::{fails_to_connect, is_source_unavailable},
+        replica_evidence::{fails_to_connect, is_at_torn_binlog, is_source_unavailable},
     },
     operation::{authorization::Authorization, sequence::canary::RESTART_TIMEOUT_MS},
     plan::{
@@ -355,7 +355,9 @@ fn has_sent(source: &ServerFacts, got: &GtidSet) -> bool {
 
 /// Returns whether the receiver has ended while it reconnected, and the applier shows no sign of an operator.
 fn has_given_up(channel: &Channel) -> bool {
-    ended_while_reconnecting(channel) && channel.applier_running && !channel.has_until_condition
+    (ended_while_reconnecting(channel) || is_at_torn_binlog(channel))
+        && channel.applier_running
+        && !channel.has_until_condition
 }
 
 /// Returns whether the primary may get back receivers that a failover, or an operator who promotes by hand, may have

@@ -7,7 +7,7 @@ use super::{
 use crate::analysis::{
     Class, Code, Repair, Severity,
     receiver::STALLED_AFTER_MS,
-    replica_evidence::{is_connection_error, is_source_unavailable},
+    replica_evidence::{is_at_torn_binlog, is_connection_error, is_source_unavailable},
 };
 use quorate_model::facts::{Channel, Receiver};
 
@@ -95,7 +95,10 @@ fn errors(s: &ServerView<'_>) -> Vec<String> {
     });
     let applier = channel.applier_error.as_ref().filter(|_| !channel.applier_running);
     let describe = |thread: &str, (number, text): &(u32, String)| {
-        let class = error_cause(*number).map(|class| format!("{class}: ")).unwrap_or_default();
+        let class = error_cause(*number)
+            .filter(|_| !is_at_torn_binlog(channel))
+            .map(|class| format!("{class}: "))
+            .unwrap_or_default();
         format!("{class}{thread} error {number}: {text}")
     };
     let receiver = receiver.map(|error| describe("IO thread", error));

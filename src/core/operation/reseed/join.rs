@@ -3,7 +3,8 @@
 
 use super::{Decision, NextAction, ReseedMachine, ReseedStep, Turn, ensure_fenced, fail, has_reached, wait};
 use crate::{
-    plan::{arrange::rules, durability, rejoin::FATAL_SOURCE_ERRORS},
+    analysis::replica_evidence::is_at_torn_binlog,
+    plan::{applied::restart_may_repeat, arrange::rules, durability, rejoin::FATAL_SOURCE_ERRORS},
     replicated::reseed::{ReseedEnding, ReseedUpdate},
     step::{Action, ServerCommand, SourceOptions},
     structure::Member,
@@ -58,7 +59,7 @@ impl ReseedMachine {
         let (facts, delay_s) = (turn.recipient()?, turn.reseed.options.delay_s);
         ensure_fenced(facts)?;
         let (primary, primary_facts) = turn.primary()?;
-        let channel = ensure_replicating(turn, facts, primary, primary_facts)?;
+        let channel = ensure_replicating(turn, facts, (primary, primary_facts), &mut self.torn_at)?;
         // The delay is set only after the recipient has caught up.
         if delay_s == 0 || channel.delay_s != delay_s {
             self.wait_until_caught_up(turn, facts, primary_facts)?;
@@ -127,8 +128,8 @@ fn check_history(facts: &ServerFacts, primary: &ServerFacts) -> Decision<()> {
 fn ensure_replicating<'a>(
     turn: &Turn<'_>,
     facts: &'a ServerFacts,
-    primary: &Member,
-    primary_facts: &ServerFacts,
+    (primary, primary_facts): (&Member, &ServerFacts),
+    torn_at: &mut Option<(String, u64)>,
 ) -> Decision<&'a Channel> {
     let is_from_primary = |channel: &Channel| channel.source == primary.address;
     // A former primary could send more transactions after the comparison.
@@ -146,7 +147,12 @@ fn ensure_replicating<'a>(
         })
     };
     let channel = facts.channels.iter().find(|channel| is_from_primary(channel)).ok_or_else(point)?;
-    let fatal = channel.receiver_error.as_ref().filter(|(code, _)| FATAL_SOURCE_ERRORS.contains(code));
+    // A second stop at the same place shows a damaged binlog, and not a crash.
+    let may_pass = is_at_torn_binlog(channel)
+        && !restart_may_repeat(channel)
+        && torn_at.replace(channel.read_position.clone()).as_ref() != Some(&channel.read_position);
+    let fatal =
+        channel.receiver_error.as_ref().filter(|(code, _)| FATAL_SOURCE_ERRORS.contains(code) && !may_pass);
     if let Some((code, text)) = channel.applier_error.as_ref().filter(|_| !channel.applier_running).or(fatal)
     {
         return Err(fail(format!("replication from {} stopped with error {code}: {text}", primary.address)));

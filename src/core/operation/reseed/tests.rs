@@ -505,6 +505,16 @@ fn a_copy_may_take_hours_while_it_makes_progress() {
 }
 
 #[test]
+fn a_recipient_passes_the_torn_end_of_a_binlog() {
+    let mut world = World::at(Flavor::MariaDb, ReseedStage::CatchingUp);
+    world.turn(&mut ReseedMachine::default());
+    let channel = &mut world.fixture.facts(4).channels[0];
+    channel.receiver = quorate_model::facts::Receiver::Stopped;
+    channel.receiver_error = Some((1236, "binlog truncated in the middle of event".into()));
+    assert!(world.finish().starts_with("done"), "{:?}", world.reseed());
+}
+
+#[test]
 fn a_bad_copy_stays_out_of_service() {
     type Case = (fn(&mut World), &'static str);
     let cases: &[Case] = &[

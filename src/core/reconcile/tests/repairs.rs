@@ -255,6 +255,8 @@ pub const TABLES: &[Table] = &[
     ]),
     ("start a receiver that is out of retries", &[
         ("its source is back", out_of_retries, "Reconnect"),
+        ("a crash has torn its source's binlog", |w| { out_of_retries(w); w.facts(3).channels[0].receiver_error = Some((1236, "binlog truncated in the middle of event".into())) }, "Reconnect"),
+        ("its source has purged a binlog", |w| { out_of_retries(w); w.facts(3).channels[0].receiver_error = Some((1236, "purged".into())) }, NOTHING),
         ("its source is a replica", |w| { w.follow(3, 2); out_of_retries(w) }, "Reconnect"),
         ("commits wait for it", |w| { out_of_retries(w); w.semi_sync_of(1).source_clients = Some(0) }, "Reconnect"),
         ("a replica is writable meanwhile", |w| { out_of_retries(w); w.semi_sync_of(1).source_clients = Some(0); w.set_read_only(2, false) }, "Reconnect"),
