@@ -515,6 +515,19 @@ fn a_recipient_passes_the_torn_end_of_a_binlog() {
 }
 
 #[test]
+fn a_rewound_server_is_not_compared_with_its_former_binlogs() {
+    let mut world = World::start(Flavor::MariaDb);
+    let newest = "binlog.000003".into();
+    let binlogs = quorate_model::inventory::Binlogs { read_at_s: 1, newest, oldest: None };
+    let baseline =
+        crate::replicated::baselines::Baseline { started_at_s: 1, at_s: 1, binlogs, durable: None };
+    world.fixture.state.baselines.insert(id(4), baseline);
+    world.fixture.state.reseeds.get_mut(&world.id).unwrap().stage = ReseedStage::Rewinding;
+    world.update(ReseedUpdate::Rewound).unwrap();
+    assert_eq!(world.fixture.state.baselines.get(&id(4)), None);
+}
+
+#[test]
 fn a_bad_copy_stays_out_of_service() {
     type Case = (fn(&mut World), &'static str);
     let cases: &[Case] = &[

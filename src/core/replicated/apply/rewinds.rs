@@ -121,6 +121,8 @@ impl State {
     /// Records that the tail is undone, and returns the text of its event.
     pub(super) fn finish_rewinding(&mut self, context: &Context<'_>, reseed: &mut Reseed) -> String {
         (reseed.stage, reseed.is_incomplete) = (ReseedStage::Checking, false);
+        // The rewind has reset its binlogs, which must not pass for a restore if it is compared again.
+        self.baselines.remove(&reseed.server);
         self.confirmed.insert(reseed.server.clone(), context.index);
         if let (Some(cluster), Some(rewind)) = (self.clusters.get_mut(&reseed.cluster), &reseed.rewind) {
             let holders = rewind
