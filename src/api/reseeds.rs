@@ -10,7 +10,7 @@ use super::{
     status::{bad_field, refused},
 };
 use quorate_core::{
-    plan::reseed::{ReseedPlan, ReseedRequest, plan, rewind},
+    plan::reseed::{ReseedPlan, ReseedRequest, check_recipient, plan, rewind},
     refusal::Refusal,
     replicated::{Change, Outcome, State, reseed::ReseedUpdate},
 };
@@ -34,6 +34,9 @@ async fn start_reseed(dispatcher: Dispatcher, input: pb::StartReseedRequest) -> 
         return replayed;
     }
     let (cluster, request) = dispatcher.read_state(|state| resolve(state, &input))?;
+    dispatcher.read_state(|state| {
+        or_status(check_recipient(state, or_status(state.find_cluster(&cluster.0))?, &request.address))
+    })?;
     let readings = dispatcher.backend.read_for_reseed(&cluster, &request.address).await?;
     let plan = dispatcher.read_state(|state| {
         or_status(plan(state, or_status(state.find_cluster(&cluster.0))?, &request, &readings))

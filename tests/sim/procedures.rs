@@ -2,7 +2,6 @@
 //! operator only commits the start, as the API does. The product's own loop does the rest.
 
 use quorate_core::{
-    operation::reseed::ReadScope,
     plan::{
         arrange::{
             ServerRequest,
@@ -154,8 +153,12 @@ async fn start_drill(actors: &Actors, cluster: &Cluster, to: &Member) -> Result<
 
 async fn start_reseed(actors: &Actors, cluster: &Cluster, recipient: &Member) -> Result<Change, Refusal> {
     let (servers, address) = (&actors.context.ports.servers, recipient.address.clone());
+    actors
+        .context
+        .read(|state| reseed::check_recipient(state, state.find_cluster(&cluster.id.0)?, &address))?;
     let copier = servers.copier().expect("the simulated servers can be copied");
-    let readings = readings::read(&**servers, &copier, cluster, (&address, None), ReadScope::Cluster).await;
+    let readings =
+        readings::read_for_request(&**servers, &copier, cluster, &address).await.map_err(Refusal::Invalid)?;
     let request = ReseedRequest { address, donor: None, discard_unsaved: false, unique: String::new() };
     let plan = actors
         .context

@@ -81,6 +81,14 @@ pub struct ReseedPlan {
     pub warnings: Vec<String>,
 }
 
+/// Checks what the log alone decides, which a request need not read the servers for.
+pub fn check_recipient(state: &State, cluster: &Cluster, address: &Address) -> Result<(), Refusal> {
+    cluster
+        .member_at(address)
+        .and_then(|member| state.reseed_refusal(cluster, member, false))
+        .map_or(Ok(()), Err)
+}
+
 /// Plans a reseed, or returns why it is refused.
 pub fn plan(
     state: &State,
@@ -88,8 +96,8 @@ pub fn plan(
     request: &ReseedRequest,
     readings: &Readings,
 ) -> Result<ReseedPlan, Refusal> {
+    check_recipient(state, cluster, &request.address)?;
     let known = cluster.member_at(&request.address);
-    known.and_then(|member| state.reseed_refusal(cluster, member, false)).map_or(Ok(()), Err)?;
     let (member, facts) = recipient(state, cluster, request, readings).map_err(Refusal::Invalid)?;
     let (primary, primary_facts) = readings.primary(cluster).ok_or_else(|| {
         Refusal::Invalid(format!("the primary of {} is unknown or does not respond", cluster.name()))

@@ -21,14 +21,14 @@ use quorate_session::keyring;
 /// [`ReadScope::Clone`] and [`ReadScope::Recipient`].
 ///
 /// The slow readings come first, so that the recipient's is fresh when a copy starts. The primary comes last.
-pub async fn read(
+pub(crate) async fn read(
     servers: &dyn Servers,
     copier: &Copier,
     cluster: &Cluster,
     addresses: (&Address, Option<&Address>),
     scope: ReadScope,
 ) -> Readings {
-    let (readings, uninspected) = read_with_errors(servers, copier, cluster, addresses, scope).await;
+    let (readings, uninspected) = read_with_errors(servers, copier, cluster, addresses, (scope, false)).await;
     uninspected.iter().for_each(|(_, why)| tracing::info!(cluster = cluster.name(), "{why}"));
     readings
 }
@@ -61,14 +61,14 @@ pub(super) async fn add_tail(
 
 /// Reads the servers for an operator's request. Fails with the cause if the recipient or every other server responds
 /// but cannot be inspected.
-pub(crate) async fn read_for_request(
+pub async fn read_for_request(
     servers: &dyn Servers,
     copier: &Copier,
     cluster: &Cluster,
     recipient: &Address,
 ) -> Result<Readings, String> {
     let (readings, mut uninspected) =
-        read_with_errors(servers, copier, cluster, (recipient, None), ReadScope::Cluster).await;
+        read_with_errors(servers, copier, cluster, (recipient, None), (ReadScope::Cluster, true)).await;
     if readings.access.keys().any(|address| address != recipient) {
         uninspected.retain(|(address, _)| address == recipient);
     }
@@ -82,7 +82,7 @@ async fn read_with_errors(
     copier: &Copier,
     cluster: &Cluster,
     (recipient, donor): (&Address, Option<&Address>),
-    scope: ReadScope,
+    (scope, is_request): (ReadScope, bool),
 ) -> (Readings, Vec<(Address, String)>) {
     let credentials = cluster.credentials.as_deref();
     let is_mysql = cluster.flavor == Flavor::MySql;
@@ -126,8 +126,11 @@ async fn read_with_errors(
         tail: None,
         has_command: !copier.settings.command.is_empty(),
     };
+    // A request for a recipient that could not be inspected is refused, so it need not wait for another timeout.
+    let is_refused =
+        is_request && access.iter().any(|(address, access)| address == recipient && access.is_err());
     if let (true, ReadScope::Cluster | ReadScope::Clone, Some(member)) =
-        (is_mysql, scope, cluster.member_at(recipient))
+        (is_mysql && !is_refused, scope, cluster.member_at(recipient))
     {
         readings.clone = copier.executor.clone_status(&member.target()).await.ok();
     }
