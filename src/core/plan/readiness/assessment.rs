@@ -312,7 +312,9 @@ impl<'a> Assessor<'a> {
         if let Some(stall) = seen.pending_commits.stall() {
             let cause = if stall.disk_is_full { "its disk is full" } else { "its disks may have stalled" };
             let ways = [
-                Some(WayOut::free(format!("Free or repair the disks of {address}"))),
+                Some(WayOut::free(format!(
+                    "Free or repair the disks of {address}, which retries a full disk once a minute"
+                ))),
                 self.end_of_cooldown(),
                 Some(self.forced_failover(true)),
             ];
