@@ -46,6 +46,7 @@ pub mod sessions;
 pub mod starved;
 pub(crate) mod succession;
 pub mod switchover;
+pub(crate) mod torn_binlog;
 pub mod unrecorded;
 pub mod unused_policy;
 pub mod view;

@@ -139,6 +139,8 @@ const SECOND_FAULT: &[(u64, &str)] = &[
 
 /// Tier A seeds that run like any other seed, but always at the current feature level. New regression seeds belong here.
 const COMPLETE: &[(u64, &str)] = &[
+    (11009760, "a return ends the hanging attempt to connect of the replica that it waits for"),
+    (11000317, "the reseed of a silent server is refused after two timeouts"),
     (11006031, "the acker of a cancelled failover does not vouch for its candidate's errant write"),
     (9951699, "a resumed failover reports what its old primary confirmed without semi-sync after a restart"),
     (8706993, "a full primary that has just started is not probed in a tight loop"),

@@ -120,8 +120,8 @@ pub struct ReseedMachine {
     goal: Option<(GtidSet, u64)>,
     /// The recipient's own writes when it was first read as read-only in this stage, and when that was.
     own_writes: Option<(GtidSet, u64)>,
-    /// Where the recipient last stopped at the torn end of one of the primary's binlogs.
-    torn_at: Option<(String, u64)>,
+    /// Where the recipient has stopped at the torn end of one of the primary's binlogs, once for each stop.
+    tears: Vec<(String, u64)>,
     /// Whether the stage's step that no reading can confirm has been requested.
     has_requested_once: bool,
     /// The latest log time that was seen, and when. An idle log does not advance it.

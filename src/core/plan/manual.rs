@@ -55,7 +55,10 @@ pub fn of(
     let is_stopped_in_downtime = || {
         state.downtimes.contains_key(server)
             && cluster.primary.as_ref() != Some(server)
-            && facts.is_some_and(|facts| StoppedThreads::observed(facts).applier)
+            && facts.is_some_and(|facts| {
+                StoppedThreads::observed(facts).applier
+                    && !(state.starts_after_restart(server, facts) && state.is_returning(server))
+            })
     };
     recorded(cluster, server).or_else(|| is_stopped_in_downtime().then_some(ManualState::Stopped))
 }

@@ -10,7 +10,6 @@ use self::origin::Circumstances;
 use super::applied::{has_delayed_relay_log, is_applied, stop_would_strand};
 pub(crate) use crate::structure::rejoin_tasks::REBUILD_ADVICE;
 use crate::{
-    analysis::replica_evidence::is_at_torn_binlog,
     mutant::{Mutant, is_injected},
     replicated::Recovery,
     structure::{
@@ -151,11 +150,7 @@ pub(crate) fn is_rejected(channel: &Channel) -> bool {
 /// Returns the reason for a quarantine if the primary has rejected the repointed server with an error that no
 /// retry can fix.
 pub fn permanent_refusal(pointed: &ServerFacts) -> Option<String> {
-    let errors = pointed
-        .channels
-        .iter()
-        .filter(|channel| !is_at_torn_binlog(channel))
-        .filter_map(|channel| channel.receiver_error.as_ref());
+    let errors = pointed.channels.iter().filter_map(|channel| channel.receiver_error.as_ref());
     let (code, text) = errors.into_iter().find(|(code, _)| FATAL_SOURCE_ERRORS.contains(code))?;
     Some(format!(
         "cannot rejoin: the primary cannot send the transactions that it needs (error {code}: {text}). \

@@ -16,7 +16,7 @@ use crate::{
     analysis::{
         observation::Observation,
         receiver,
-        replica_evidence::{fails_to_connect, is_at_torn_binlog, is_source_unavailable},
+        replica_evidence::{fails_to_connect, is_source_unavailable},
     },
     operation::{authorization::Authorization, sequence::canary::RESTART_TIMEOUT_MS},
     plan::{
@@ -26,6 +26,7 @@ use crate::{
         placement::was_moved,
         replacement,
         succession::commits_hang,
+        torn_binlog,
     },
     replicated::{
         Job, JobKind,
@@ -219,7 +220,7 @@ pub(super) fn sleeping(cx: &Context<'_>) -> Vec<Finding> {
         let is_due = !is_quick
             && channel.applier_running
             && !restart_may_repeat(channel)
-            && (is_needed || !may_refetch && !cx.state.downtimes.contains_key(&member.server))
+            && (is_needed || !may_refetch && !cx.state.is_left_alone(&member.server))
             && is_free_to_attach(cx, (member, facts), source);
         let task = restart(cx, member, Action::RetryNow { channel: channel.name.clone() });
         let version = (cx.reachability_version(), of_source.connections.map(|(_, limit)| limit));
@@ -228,13 +229,14 @@ pub(super) fn sleeping(cx: &Context<'_>) -> Vec<Finding> {
     cx.members().filter_map(finding).collect()
 }
 
-/// Finds receivers that the primary needs, and whose attempt to connect hangs because it began while the host was down.
-/// Such an attempt reports no error until the network timeout.
+/// Finds receivers that the primary or a return waits for, and whose attempt to connect hangs because it began while the
+/// host was down. Such an attempt reports no error until the network timeout.
 pub(super) fn hanging(cx: &Context<'_>) -> Vec<Finding> {
-    let Some(primary) = cx.primary().filter(|primary| needs_acker(cx, *primary)) else { return Vec::new() };
+    let Some(primary) = cx.primary() else { return Vec::new() };
     let finding = |(member, facts): (&Member, &ServerFacts)| {
         let [channel] = &facts.channels[..] else { return None };
         let is_due = channel.receiver == Receiver::Connecting
+            && (needs_acker(cx, primary) || cx.state.is_returning(&member.server))
             && channel.receiver_error.is_none()
             && !restart_may_repeat(channel)
             && channel.applier_running
@@ -254,6 +256,20 @@ pub(super) fn out_of_retries(cx: &Context<'_>) -> Vec<Finding> {
             .first()
             .filter(|it| facts.channels.len() == 1 && has_given_up(it) && !restart_may_repeat(it))?;
         start(cx, (member, facts), Action::Reconnect { channel: channel.name.clone(), only_start: true })
+    };
+    cx.members().filter_map(finding).collect()
+}
+
+/// Finds receivers that have stopped where a crash cut off the primary's binlog.
+pub(super) fn torn(cx: &Context<'_>) -> Vec<Finding> {
+    let finding = |(member, facts): (&Member, &ServerFacts)| {
+        let [channel] = &facts.channels[..] else { return None };
+        let is_due = torn_binlog::may_pass(cx.cluster, channel, cx.primary()?.1)
+            && channel.applier_running
+            && !channel.has_until_condition;
+        is_due.then_some(())?;
+        let action = Action::Reconnect { channel: channel.name.clone(), only_start: true };
+        Some(start(cx, (member, facts), action)?.version(&channel.read_position))
     };
     cx.members().filter_map(finding).collect()
 }
@@ -355,9 +371,7 @@ fn has_sent(source: &ServerFacts, got: &GtidSet) -> bool {
 
 /// Returns whether the receiver has ended while it reconnected, and the applier shows no sign of an operator.
 fn has_given_up(channel: &Channel) -> bool {
-    (ended_while_reconnecting(channel) || is_at_torn_binlog(channel))
-        && channel.applier_running
-        && !channel.has_until_condition
+    ended_while_reconnecting(channel) && channel.applier_running && !channel.has_until_condition
 }
 
 /// Returns whether the primary may get back receivers that a failover, or an operator who promotes by hand, may have
@@ -382,7 +396,7 @@ fn may_attach(cx: &Context<'_>, (member, facts): (&Member, &ServerFacts), source
     };
     cx.primary().is_some_and(|(_, facts)| is_in_use(facts))
         && cx.fresh.get(&source.server).is_some_and(|source| has_what_it_sent(source))
-        && !cx.state.downtimes.contains_key(&member.server)
+        && !cx.state.is_left_alone(&member.server)
         && is_free_to_attach(cx, (member, facts), source)
 }
 

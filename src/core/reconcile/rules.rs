@@ -305,6 +305,11 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
         Pacing::repair("start a receiver that is out of retries").after(GRACE_MS).backoff(2_000, 8_000),
         dead_connections::out_of_retries,
     ),
+    // The pauses keep growing, because a damaged binlog stops the receiver at the same place again.
+    Rule::repairs(
+        Pacing::repair("pass the torn end of a binlog").after(GRACE_MS).backoff(15_000, u64::MAX),
+        dead_connections::torn,
+    ),
     Rule::repairs(
         Pacing::repair("finish the restart of a receiver").after(GRACE_MS).backoff(2_000, 8_000),
         dead_connections::half_restarted,

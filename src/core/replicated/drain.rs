@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::recovery::Waiver;
+use super::{State, recovery::Waiver};
 use crate::{refusal::Refusal, structure::Suspension};
 use quorate_model::server::{ClusterId, ServerId};
 
@@ -179,5 +179,20 @@ impl Drain {
         let current = self.parts.get(self.current);
         current
             .is_some_and(|part| part.cluster == *cluster && matches!(part.stage, DrainStage::Running { .. }))
+    }
+}
+
+impl State {
+    /// Returns whether a return is working on the server.
+    pub(crate) fn is_returning(&self, server: &ServerId) -> bool {
+        let returns =
+            self.drains.values().filter(|it| it.goal == DrainGoal::Return && it.cancelled_by.is_none());
+        returns.filter_map(|it| it.parts.get(it.current)).any(|part| part.servers.contains(server))
+    }
+
+    /// Returns whether a downtime keeps Quorate from reconnecting a replica. A return ends the downtime only once the
+    /// replica has caught up, so that cannot wait for it.
+    pub(crate) fn is_left_alone(&self, server: &ServerId) -> bool {
+        self.downtimes.contains_key(server) && !self.is_returning(server)
     }
 }

@@ -3,8 +3,7 @@
 
 use super::{Decision, NextAction, ReseedMachine, ReseedStep, Turn, ensure_fenced, fail, has_reached, wait};
 use crate::{
-    analysis::replica_evidence::is_at_torn_binlog,
-    plan::{applied::restart_may_repeat, arrange::rules, durability, rejoin::FATAL_SOURCE_ERRORS},
+    plan::{arrange::rules, durability, rejoin::FATAL_SOURCE_ERRORS, torn_binlog},
     replicated::reseed::{ReseedEnding, ReseedUpdate},
     step::{Action, ServerCommand, SourceOptions},
     structure::Member,
@@ -17,6 +16,8 @@ use quorate_model::{
 
 /// The recipient has caught up when it reaches a position that the primary had at most this long ago.
 const CAUGHT_UP_MS: u64 = 5_000;
+/// How often a recipient is pointed again at one tear. A step can fail before it has restarted the receiver.
+const TEAR_ATTEMPTS: usize = 3;
 
 impl ReseedMachine {
     pub(super) fn check_copy(&mut self, turn: &Turn<'_>) -> Decision {
@@ -59,7 +60,10 @@ impl ReseedMachine {
         let (facts, delay_s) = (turn.recipient()?, turn.reseed.options.delay_s);
         ensure_fenced(facts)?;
         let (primary, primary_facts) = turn.primary()?;
-        let channel = ensure_replicating(turn, facts, (primary, primary_facts), &mut self.torn_at)?;
+        if torn_binlog::has_backlog(facts) {
+            self.wait_until_caught_up(turn, facts, primary_facts)?;
+        }
+        let channel = ensure_replicating(turn, facts, (primary, primary_facts), &mut self.tears)?;
         // The delay is set only after the recipient has caught up.
         if delay_s == 0 || channel.delay_s != delay_s {
             self.wait_until_caught_up(turn, facts, primary_facts)?;
@@ -129,7 +133,7 @@ fn ensure_replicating<'a>(
     turn: &Turn<'_>,
     facts: &'a ServerFacts,
     (primary, primary_facts): (&Member, &ServerFacts),
-    torn_at: &mut Option<(String, u64)>,
+    tears: &mut Vec<(String, u64)>,
 ) -> Decision<&'a Channel> {
     let is_from_primary = |channel: &Channel| channel.source == primary.address;
     // A former primary could send more transactions after the comparison.
@@ -147,10 +151,10 @@ fn ensure_replicating<'a>(
         })
     };
     let channel = facts.channels.iter().find(|channel| is_from_primary(channel)).ok_or_else(point)?;
-    // A second stop at the same place shows a damaged binlog, and not a crash.
-    let may_pass = is_at_torn_binlog(channel)
-        && !restart_may_repeat(channel)
-        && torn_at.replace(channel.read_position.clone()).as_ref() != Some(&channel.read_position);
+    // Stops at the same place show a damaged binlog, and not a crash.
+    let may_pass = torn_binlog::may_pass(turn.cluster, channel, primary_facts)
+        && tears.iter().filter(|tear| **tear == channel.read_position).count() < TEAR_ATTEMPTS;
+    tears.extend(may_pass.then(|| channel.read_position.clone()));
     let fatal =
         channel.receiver_error.as_ref().filter(|(code, _)| FATAL_SOURCE_ERRORS.contains(code) && !may_pass);
     if let Some((code, text)) = channel.applier_error.as_ref().filter(|_| !channel.applier_running).or(fatal)

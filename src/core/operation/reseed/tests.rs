@@ -505,13 +505,22 @@ fn a_copy_may_take_hours_while_it_makes_progress() {
 }
 
 #[test]
-fn a_recipient_passes_the_torn_end_of_a_binlog() {
-    let mut world = World::at(Flavor::MariaDb, ReseedStage::CatchingUp);
-    world.turn(&mut ReseedMachine::default());
-    let channel = &mut world.fixture.facts(4).channels[0];
-    channel.receiver = quorate_model::facts::Receiver::Stopped;
-    channel.receiver_error = Some((1236, "binlog truncated in the middle of event".into()));
-    assert!(world.finish().starts_with("done"), "{:?}", world.reseed());
+fn a_recipient_passes_the_torn_end_of_a_synced_binlog_after_its_backlog() {
+    for (sync_binlog, ending) in [(1, "done"), (0, "failed")] {
+        let (mut world, mut machine) =
+            (World::at(Flavor::MariaDb, ReseedStage::CatchingUp), ReseedMachine::default());
+        world.turn(&mut machine);
+        world.fixture.facts(1).durability = Some((sync_binlog, 1));
+        let applied = world.fixture.facts(1).executed.clone();
+        world.fixture.facts(1).executed = written(Flavor::MariaDb, 1, 99);
+        let channel = &mut world.fixture.facts(4).channels[0];
+        (channel.receiver, channel.received) = (Receiver::Stopped, written(Flavor::MariaDb, 1, 99));
+        channel.receiver_error = Some((1236, "binlog truncated in the middle of event".into()));
+        assert!(matches!(world.turn(&mut machine), NextAction::Wait(_)));
+        world.fixture.facts(1).executed = applied.clone();
+        world.fixture.facts(4).channels[0].received = applied;
+        assert!(world.finish().starts_with(ending), "{:?}", world.reseed());
+    }
 }
 
 #[test]

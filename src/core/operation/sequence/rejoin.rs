@@ -14,7 +14,7 @@ use crate::{
             self, Comparison,
             origin::{self, Circumstances},
         },
-        replacement, succession,
+        replacement, succession, torn_binlog,
     },
     replicated::{
         Change, Decision, EventKind, State, channels::BinlogGap, lazy_redo::TableDoubt, recovery::ByPosition,
@@ -52,6 +52,8 @@ pub struct Rejoin {
     unmatched: Option<String>,
     /// The alert that follows the rejoin, if the server has had to switch to GTIDs or could not be compared.
     alert: Option<Change>,
+    /// The facts of the server and of the primary when they were compared.
+    compared: Option<Box<(ServerFacts, ServerFacts)>>,
 }
 
 /// The action that was requested last.
@@ -95,6 +97,7 @@ impl Sequence for Rejoin {
             Phase::Compared(returned) => {
                 let primary = facts(last)?;
                 self.check_outside_channel(context.state, &returned, &primary)?;
+                self.compared = Some(Box::new((returned.clone(), primary.clone())));
                 match origin::shutdown_check(context.state, &self.task, &returned, &primary) {
                     Some(check) => (
                         Phase::ShutdownChecked(Box::new((returned, primary))),
@@ -133,10 +136,12 @@ impl Sequence for Rejoin {
                     self.join(actions)
                 }
             },
-            Phase::NotPointed(why) => match facts(last).ok().as_ref().and_then(rejoin::permanent_refusal) {
-                Some(why) => self.quarantine(String::new(), why),
-                None => (Phase::Aborted(why), self.advance(RejoinTaskStage::Waiting)),
-            },
+            Phase::NotPointed(why) => {
+                match facts(last).ok().and_then(|it| self.refusal(context.state, &it)) {
+                    Some(why) => self.quarantine(String::new(), why),
+                    None => (Phase::Aborted(why), self.advance(RejoinTaskStage::Waiting)),
+                }
+            }
             Phase::Recording(changes) => last.map(|_| record(changes))?,
             // The commit's result does not matter: a refusal means that the task was already reset or is
             // gone.
@@ -161,7 +166,17 @@ impl Rejoin {
             fallback: None,
             unmatched: None,
             alert: None,
+            compared: None,
         }
+    }
+
+    /// Returns the reason for a quarantine, if no further attempt can point the server.
+    fn refusal(&self, state: &State, facts: &ServerFacts) -> Option<String> {
+        let known = state.clusters.get(&self.task.cluster).zip(self.compared.as_deref());
+        let may_retry = known.is_some_and(|(cluster, (before, primary))| {
+            torn_binlog::may_retry(cluster, (before, facts), primary)
+        });
+        rejoin::permanent_refusal(facts).filter(|_| !may_retry)
     }
 
     /// Returns whether the server is a replica that was merely found writable. It keeps its current source.

@@ -135,6 +135,12 @@ fn stopped_by_failed_failover(w: &mut World) {
     w.facts(3).channels[0].receiver = Receiver::Stopped;
 }
 
+fn torn(w: &mut World) {
+    out_of_retries(w);
+    w.facts(1).durability = Some((1, 1));
+    w.facts(3).channels[0].receiver_error = Some((1236, "binlog truncated in the middle of event".into()));
+}
+
 pub(crate) fn out_of_retries(w: &mut World) {
     let channel = &mut w.facts(3).channels[0];
     (channel.receiver, channel.receiver_error) = (Receiver::Stopped, Some((2003, String::new())));
@@ -255,7 +261,6 @@ pub const TABLES: &[Table] = &[
     ]),
     ("start a receiver that is out of retries", &[
         ("its source is back", out_of_retries, "Reconnect"),
-        ("a crash has torn its source's binlog", |w| { out_of_retries(w); w.facts(3).channels[0].receiver_error = Some((1236, "binlog truncated in the middle of event".into())) }, "Reconnect"),
         ("its source has purged a binlog", |w| { out_of_retries(w); w.facts(3).channels[0].receiver_error = Some((1236, "purged".into())) }, NOTHING),
         ("its source is a replica", |w| { w.follow(3, 2); out_of_retries(w) }, "Reconnect"),
         ("commits wait for it", |w| { out_of_retries(w); w.semi_sync_of(1).source_clients = Some(0) }, "Reconnect"),
@@ -277,6 +282,12 @@ pub const TABLES: &[Table] = &[
         ("its stop is on record", |w| { out_of_retries(w); w.cluster().desired.stopped.entry(id(3)).or_default().receiver = true }, NOTHING),
         ("it is in downtime", |w| { out_of_retries(w); w.downtime(3) }, NOTHING),
         ("a failed candidate has not been compared", |w| { stopped_by_failed_failover(w); out_of_retries(w) }, NOTHING),
+    ]),
+    ("pass the torn end of a binlog", &[
+        ("the primary syncs every commit", torn, "Reconnect"),
+        ("it does not", |w| { torn(w); w.facts(1).durability = Some((0, 1)) }, NOTHING),
+        ("it did not before its restart", |w| { torn(w); w.start(1).wrote_unsynced = true }, NOTHING),
+        ("the binlog is a replica's", |w| { w.follow(3, 2); torn(w); w.facts(2).durability = Some((1, 1)) }, NOTHING),
     ]),
     ("finish the restart of a receiver", &[
         ("switching semi-sync has timed out", half_restarted, "Reconnect"),

@@ -6,7 +6,11 @@ use super::{
 };
 use crate::{
     analysis::receiver::ReceiverIdle,
-    replicated::{Change, returns::RaisedLimit},
+    replicated::{
+        Change,
+        drain::{DrainGoal, StartDrain},
+        returns::RaisedLimit,
+    },
     samples::id,
     structure::{MemberState, starts::WriteMode},
 };
@@ -71,6 +75,18 @@ fn restarted_stopped(w: &mut World) {
     w.restart(3);
 }
 
+/// Lets an operator run `quorate return` for server 3, which is in downtime.
+fn returning(w: &mut World) {
+    w.downtime(3);
+    let (goal, targets) = (DrainGoal::Return, vec![(w.cluster().id.clone(), vec![id(3)])]);
+    w.apply(Change::StartDrain(Box::new(StartDrain {
+        goal,
+        targets,
+        denied: [].into(),
+        successors: [].into(),
+    })));
+}
+
 fn lazy_restart(w: &mut World) {
     w.replica_record(3).lazy_redo_in = Some(1);
     w.restart(3);
@@ -105,6 +121,7 @@ pub(super) const TABLES: &[Table] = &[
         ("its login was rejected", |w| sleeping(w, 1045), NOTHING),
         ("it is quarantined", |w| { sleeping(w, 2003); w.member(3).state = MemberState::Quarantined { errant: String::new(), why: String::new() } }, NOTHING),
         ("it is in downtime", |w| { sleeping(w, 2003); w.downtime(3) }, NOTHING),
+        ("it is being returned", |w| { sleeping(w, 2003); returning(w) }, "RetryNow"),
         ("commits need it nevertheless", |w| { sleeping(w, 2003); w.downtime(3); commits_wait(w) }, "RetryNow"),
         ("MariaDB would fetch part of a transaction again", half_a_transaction_on_mariadb, NOTHING),
         ("commits need it, and InnoDB rolls that part back", |w| { half_a_transaction_on_mariadb(w); commits_wait(w); }, "RetryNow"),
@@ -128,6 +145,7 @@ pub(super) const TABLES: &[Table] = &[
     ("end an attempt to connect that hangs", &[
         ("commits need it", |w| { commits_wait(w); w.facts(3).channels[0].receiver = Receiver::Connecting }, "RetryNow"),
         ("they do not", |w| w.facts(3).channels[0].receiver = Receiver::Connecting, NOTHING),
+        ("it is being returned", |w| { w.facts(3).channels[0].receiver = Receiver::Connecting; returning(w) }, "RetryNow"),
         ("its attempt has failed", |w| { commits_wait(w); sleeping(w, 1045) }, NOTHING),
     ]),
     ("start replication after a restart", &[
@@ -141,6 +159,8 @@ pub(super) const TABLES: &[Table] = &[
         ("it had been stopped by hand before", |w| { restarted_stopped(w); w.replica_record(3).applied_in = None }, NOTHING),
         ("it had been stopped by a command", |w| { restarted_stopped(w); w.cluster().desired.stopped.entry(id(3)).or_default().applier = true }, NOTHING),
         ("it is in downtime", |w| { restarted_stopped(w); w.downtime(3) }, NOTHING),
+        ("it is being returned", |w| { restarted_stopped(w); returning(w) }, "StartReplication"),
+        ("it is being returned, but was stopped on purpose", |w| { restarted_stopped(w); returning(w); w.cluster().desired.stopped.entry(id(3)).or_default().applier = true }, NOTHING),
     ]),
     ("make room for a semi-sync replica", &[
         ("the limit is recorded first", |w| full(w, 151), "RecordRaisedLimit"),
