@@ -36,6 +36,24 @@ pub enum BinlogError {
     Unusable(String),
 }
 
+impl BinlogError {
+    /// Returns whether the server is down, out of reach or full, so that a later attempt can succeed.
+    pub fn is_server_away(&self) -> bool {
+        use SessionError::{Closed, Refused, ShuttingDown, Silent, TooManyConnections, Unreachable};
+        matches!(
+            self,
+            Self::Session(
+                Refused
+                    | Unreachable(_)
+                    | Silent { .. }
+                    | Closed(_)
+                    | ShuttingDown { .. }
+                    | TooManyConnections { .. }
+            )
+        )
+    }
+}
+
 impl Session {
     /// Returns the selected transactions as a stream of parts of a binlog file.
     pub async fn export_transactions(

@@ -186,6 +186,11 @@ impl ReseedMachine {
         if let Err(action) = self.check_automatic(&turn) {
             return action;
         }
+        // Nothing would start an automatic rewind again, so it outlasts the absence of its server or of the primary.
+        let is_away = readings.recipient.is_err() || readings.primary(cluster).is_none();
+        if is_away && reseed.rewind.as_ref().is_some_and(|rewind| rewind.is_automatic) {
+            self.progress_ms = now_ms;
+        }
         let decision = match reseed.stage {
             ReseedStage::LeavingSemiSync => self.leave_semi_sync(&turn),
             ReseedStage::Isolating => self.isolate(&turn),
