@@ -62,7 +62,7 @@ impl Reconnection {
             guard::may(state, cluster, (member, None), attach, Chosen::Automatically).ok()
         };
         last_change(state, &self.cluster, &self.target) <= self.earlier
-            && !state.downtimes.contains_key(server)
+            && !state.is_left_alone(server)
             && may_attach().is_some()
     }
 
