@@ -65,6 +65,7 @@ async fn start_follower() -> TestEnv {
     let first = env.first_entry(vec![BTreeSet::from([1, 2])]);
     env.append(Vote::new_committed(1, 2), None, first, Some(id(1, 0))).await.expect("node 1 joins the group");
     eventually("the first entry is applied", || env.raft.status().applied).await;
+    eventually("its term is published", || (env.raft.leadership().borrow().term == 1).then_some(())).await;
     env
 }
 
