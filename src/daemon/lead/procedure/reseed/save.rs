@@ -33,7 +33,7 @@ pub(crate) async fn run(context: ReseedContext) {
         let reseed = context.record().filter(|reseed| reseed.stage == ReseedStage::Saving);
         let Some(reseed) = reseed.filter(|reseed| !reseed.saved.contains_key(&node)) else { return };
         if is_current {
-            // An earlier copy may have stopped the server for good, and the operator has given up what cannot be read.
+            // After a failed copy the server may be unable to start. With `--discard-unsaved`, the reseed does not wait for it.
             let may_wait = !(reseed.is_incomplete && reseed.options.discard_unsaved);
             // The start time keeps the name unique if the group is ever rebuilt and its log starts again.
             let name = format!("reseed-{}-{}.binlog", reseed.id, reseed.started_wall_ms / 1_000);
