@@ -259,7 +259,7 @@ fn steps(cluster: &Cluster, start: &StartReseed, tail: &Tail, primary: &Member) 
 mod tests {
     use super::*;
     use crate::{
-        plan::reseed::tests::{Fixture, written},
+        plan::reseed::tests::{Fixture, empty_tail, written},
         samples::id,
     };
 
@@ -332,20 +332,12 @@ mod tests {
     #[test]
     fn a_member_that_was_not_read_or_has_the_errant_transactions_may_hold_them() {
         let flavor = Flavor::MySql;
-        let (mut fixture, errant, none) =
-            (Fixture::new(flavor), written(flavor, 4, 12), GtidSet::empty(flavor));
+        let (mut fixture, errant) = (Fixture::new(flavor), written(flavor, 4, 12));
         let tail = Tail {
-            executed: none.clone(),
             errant: errant.clone(),
             logged_errant: errant,
-            after_gap: none.clone(),
             kept: written(flavor, 1, 10),
-            binlog_state: none,
-            start: None,
-            last_restart: None,
-            has_returned_to_a_client: false,
-            transactions: 0,
-            tables: Vec::new(),
+            ..empty_tail(flavor)
         };
         let cluster = fixture.cluster().clone();
         assert_eq!(holders(&cluster, &id(4), &tail, &fixture.readings), [].into());

@@ -402,3 +402,20 @@ fn the_plan_warns_about_reused_gtids_on_a_diverged_server_that_did_not_sync() {
     fixture.diverge(4);
     assert!(is_warned(&fixture));
 }
+
+pub(crate) fn empty_tail(flavor: Flavor) -> quorate_model::rewind::Tail {
+    let none = GtidSet::empty(flavor);
+    quorate_model::rewind::Tail {
+        executed: none.clone(),
+        errant: none.clone(),
+        logged_errant: none.clone(),
+        after_gap: none.clone(),
+        kept: none.clone(),
+        binlog_state: none,
+        start: None,
+        last_restart: None,
+        has_returned_to_a_client: false,
+        transactions: 0,
+        tables: Vec::new(),
+    }
+}

@@ -167,20 +167,8 @@ fn a_write_that_reuses_a_lost_gtid_is_saved_and_left_to_an_operator() {
 fn only_an_automatic_rewind_outlasts_the_absence_of_its_server() {
     for is_automatic in [true, false] {
         let mut world = World::at(Flavor::MySql, ReseedStage::Isolating);
-        let (mut reseed, none) = (world.reseed().clone(), GtidSet::empty(world.flavor));
-        let tail = Box::new(quorate_model::rewind::Tail {
-            executed: none.clone(),
-            errant: none.clone(),
-            logged_errant: none.clone(),
-            after_gap: none.clone(),
-            kept: none.clone(),
-            binlog_state: none,
-            start: None,
-            last_restart: None,
-            has_returned_to_a_client: false,
-            transactions: 0,
-            tables: Vec::new(),
-        });
+        let (mut reseed, tail) =
+            (world.reseed().clone(), Box::new(crate::plan::reseed::tests::empty_tail(world.flavor)));
         reseed.rewind =
             Some(crate::replicated::reseed::rewind::Rewind { is_automatic, tail, holders: [].into() });
         world.fixture.readings.recipient = Err("refused".into());
