@@ -34,6 +34,7 @@ mod rebuild;
 mod receiver;
 mod relay_log;
 pub(super) mod reseed;
+mod reset;
 pub(super) mod rewind;
 mod semi_sync;
 mod server_command;

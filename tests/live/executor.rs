@@ -37,6 +37,7 @@ mod fence;
 mod incomplete;
 mod point;
 mod relay_log;
+mod reset;
 mod rewind;
 mod sessions;
 mod shutdown;

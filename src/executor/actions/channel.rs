@@ -6,7 +6,7 @@ use super::{
     applier, apply, delay,
     point::change,
     receiver::{self, channel},
-    relay_log, sessions, source,
+    relay_log, reset, sessions, source,
 };
 use crate::batch::{StepRun, done};
 use quorate_core::{
@@ -41,7 +41,14 @@ pub(super) async fn start(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd, 
     if let Some(found) = channel(&before, name).filter(would_lose) {
         check_may_delete_relay_log(run, &before, found).await?;
     }
-    let mut facts = run.change_all(&[run.syntax()?.control("START", "", name)]).await?;
+    let start = [run.syntax()?.control("START", "", name)];
+    let mut facts = match run.change(&start).await {
+        Ok(facts) => facts,
+        Err(failure) => {
+            reset::after_failed_start(run, &before, name, failure).await?;
+            run.change_all(&start).await?
+        }
+    };
     if channel(&before, name).is_some_and(|found| found.applier_error.is_some()) {
         run.sleep(RELAPSE_WAIT.min(run.time_left() / 2)).await;
         facts = run.facts().await?;
@@ -215,19 +222,12 @@ pub(super) async fn discard_relay_log(run: &mut StepRun<'_>, name: &str) -> Resu
     if let Err(end) = applier::prepare_stop(run, name, &facts).await {
         return receiver::start(run, name).await.and(Err(end));
     }
-    let (profile, syntax) = (run.profile()?, run.syntax()?);
-    // A reset can return these options to their defaults.
-    let prefix = change::option_prefix(&profile);
-    let mut kept = vec![format!("{prefix}_DELAY={}", found.delay_s)];
-    kept.extend(
-        found.heartbeat_period_ms.map(|ms| format!("{prefix}_HEARTBEAT_PERIOD={:.3}", ms as f64 / 1000.0)),
-    );
-    let restore = change::statement(&profile, name, &kept);
+    let (syntax, [reset, restore]) = (run.syntax()?, reset::statements(run, found).await?);
     run.change_all(&[syntax.control("STOP", "", name)]).await?;
     // Changing a stopped channel deletes its relay log too.
     let statements = match may_have_temporary_tables(run).await {
         true => vec![restore, syntax.control("START", "", name)],
-        false => vec![syntax.reset(name), restore],
+        false => vec![reset, restore],
     };
     run.change_all(&statements).await?;
     Ok(())

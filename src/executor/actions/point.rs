@@ -11,7 +11,7 @@ use super::{
     fence::admin_lockout,
     offline_mode,
     receiver::{ReplicationSyntax, channel},
-    sessions, silent_source,
+    reset, sessions, silent_source,
 };
 use crate::batch::{BatchError, StepRun, done};
 use quorate_core::{
@@ -36,9 +36,6 @@ const MAX_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const BINLOG_START: u64 = 4;
 /// The source cannot send binlog events from the requested position.
 const POSITION_NOT_IN_BINLOG: u32 = 1236;
-/// MariaDB's and MySQL's errors for a channel that cannot be opened. A crash just after a promotion can bring the removed
-/// channel back without its relay log.
-const CHANNEL_FILES_MISSING: [u16; 2] = [1201, 1872];
 
 /// Points the channel `name` at `options.source` by GTID and starts both threads.
 pub(super) async fn point(
@@ -145,22 +142,18 @@ async fn change_source(
     statements.extend(settings.restore_filters(profile, name));
     statements.extend(transactions_writable(run));
     statements.push(syntax.control("START", "", name));
+    facts = match (send(run, statements.clone(), wait).await, before) {
+        // The change deletes the relay log of a stopped channel anyway.
+        (Err(failure), Some(found)) if !keep_applier && reset::cannot_open_channel(&failure) => {
+            run.note("the server could not open the channel's relay log, so the channel was reset");
+            statements.splice(..0, reset::statements(run, found).await?);
+            send(run, statements, wait).await
+        }
+        (result, _) => result,
+    }
+    .map_err(|failure| run.fail(failure))?;
     if wait {
-        facts = match run.change(&statements).await {
-            // The change deletes the relay log of a stopped channel anyway.
-            Err(BatchError::Statement(_, error))
-                if !keep_applier
-                    && error.code().is_some_and(|code| CHANNEL_FILES_MISSING.contains(&code)) =>
-            {
-                run.note("the server could not open the channel's relay log, so the channel was reset");
-                statements.insert(0, syntax.reset(name));
-                run.change_all(&statements).await?
-            }
-            result => result.map_err(|failure| run.fail(failure))?,
-        };
         facts = wait_connected(run, name, facts, &mut settings).await?;
-    } else {
-        facts = silent_source::start(run, statements).await?;
     }
     // Skipped for an acker: its source counts it, and a failover is waiting for this step.
     if wait && semi_sync != Some(true) && (is_mariadb || ends_transaction) {
@@ -170,6 +163,14 @@ async fn change_source(
         facts = make_read_only(run, facts).await?;
     }
     Ok(done(admit_readers(run, facts).await?))
+}
+
+/// Runs statements that end with the start of a channel. Unless the step will `wait` for it, the source may be silent.
+async fn send(run: &mut StepRun<'_>, statements: Vec<String>, wait: bool) -> Result<ServerFacts, BatchError> {
+    match wait {
+        true => run.change(&statements).await,
+        false => silent_source::try_start(run, statements).await,
+    }
 }
 
 /// Switches off the `offline_mode` that a fence has left on, now that the server is a read-only replica.

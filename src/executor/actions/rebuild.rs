@@ -1,6 +1,6 @@
 //! Removes GTIDs from a MySQL replica by resetting its binlogs and setting `gtid_purged`.
 
-use super::{applier, apply, channel::may_have_temporary_tables, receiver, sessions};
+use super::{applier, apply, channel::may_have_temporary_tables, receiver, reset, sessions};
 use crate::batch::StepRun;
 use quorate_core::step::{StepEnd, StepReport};
 use quorate_model::{facts::ServerFacts, gtid::GtidSet, server::Flavor};
@@ -46,10 +46,11 @@ pub(super) async fn remove_gtids(run: &mut StepRun<'_>, name: &str, set: &GtidSe
     }
     let restore = format!("SET GLOBAL gtid_purged={}", literal(&facts.executed.subtract(set).to_string()));
     tracing::warn!(server = %run.target().address, restore, "resetting the server's GTID set; if this is interrupted, run the `restore` statement");
-    let reset = reset_binlogs(&facts);
+    let found = facts.channel(name).ok_or_else(|| run.refuse("the replication channel does not exist"))?;
+    let [reset, keep_options] = reset::statements(run, found).await?;
     // One round trip, so that the server runs all statements even if this node dies. The relay log is reset
     // too, because it also remembers GTIDs.
-    match run.change_all(&[syntax.reset(name), reset.to_owned(), restore]).await {
+    match run.change_all(&[reset, keep_options, reset_binlogs(&facts).to_owned(), restore]).await {
         Ok(_) => Ok(()),
         Err(end) => {
             // If the reset was refused before it changed the set, for example under a backup's lock, resume

@@ -1,6 +1,7 @@
 //! Stops and starts the receiver, and builds the statements that refer to a channel.
 
 use super::{
+    reset,
     sessions::{self, OtherNodeSessions},
     silent_source,
 };
@@ -149,19 +150,19 @@ fn nothing_received(
 
 /// Starts the receiver and makes sure that no earlier STOP from another node can run afterwards.
 pub(super) async fn start(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd, StepEnd> {
-    let statement = prepare_start(run, name).await?;
-    Ok(done(run.change_all(&[statement]).await?))
+    prepare_start(run, name).await?;
+    Ok(done(run.change_all(&[run.syntax()?.control("START", "IO_THREAD", name)]).await?))
 }
 
 /// Like [`start`], for a source that may have failed.
 pub(super) async fn resume(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd, StepEnd> {
-    let statement = prepare_start(run, name).await?;
+    prepare_start(run, name).await?;
+    let statement = run.syntax()?.control("START", "IO_THREAD", name);
     Ok(done(silent_source::start(run, vec![statement]).await?))
 }
 
-/// Checks that the receiver may be started, and returns the statement that starts it.
-async fn prepare_start(run: &mut StepRun<'_>, name: &str) -> Result<String, StepEnd> {
-    let syntax = run.syntax()?;
+/// Checks that the receiver may be started, and returns the facts that show it.
+async fn prepare_start(run: &mut StepRun<'_>, name: &str) -> Result<ServerFacts, StepEnd> {
     let facts = sessions::kill_stale_sessions(run).await?;
     let Some(channel) = channel(&facts, name) else {
         return Err(run.refuse("the replication channel does not exist"));
@@ -172,7 +173,7 @@ async fn prepare_start(run: &mut StepRun<'_>, name: &str) -> Result<String, Step
              delete when they start",
         ));
     }
-    Ok(syntax.control("START", "IO_THREAD", name))
+    Ok(facts)
 }
 
 /// Stops and starts the receiver in one round trip, so that the start runs even if this node dies.
@@ -224,7 +225,13 @@ async fn stop_and_start(run: &mut StepRun<'_>, facts: &ServerFacts, name: &str) 
 
 /// Starts both threads, under the conditions for starting the receiver.
 pub(super) async fn start_both(run: &mut StepRun<'_>, name: &str) -> Result<StepEnd, StepEnd> {
-    prepare_start(run, name).await?;
-    let statement = run.syntax()?.control("START", "", name);
-    Ok(done(silent_source::start(run, vec![statement]).await?))
+    let before = prepare_start(run, name).await?;
+    let start = vec![run.syntax()?.control("START", "", name)];
+    match silent_source::try_start(run, start.clone()).await {
+        Ok(facts) => Ok(done(facts)),
+        Err(failure) => {
+            reset::after_failed_start(run, &before, name, failure).await?;
+            Ok(done(silent_source::start(run, start).await?))
+        }
+    }
 }

@@ -70,12 +70,17 @@ pub(super) fn stop_statements(
 
 /// Runs `statements`, the last of which starts a receiver whose source may be silent. The receiver keeps the
 /// timeout that it reads at its start, so the global variable is restored in the same round trip.
-pub(super) async fn start(
+pub(super) async fn start(run: &mut StepRun<'_>, statements: Vec<String>) -> Result<ServerFacts, StepEnd> {
+    try_start(run, statements).await.map_err(|failure| run.fail(failure))
+}
+
+/// Like [`start`], for a caller that handles a failed statement.
+pub(super) async fn try_start(
     run: &mut StepRun<'_>,
     mut statements: Vec<String>,
-) -> Result<ServerFacts, StepEnd> {
+) -> Result<ServerFacts, BatchError> {
     if !run.profile()?.version.waits_for_connection_attempts(run.flavor()) {
-        return run.change_all(&statements).await;
+        return run.change(&statements).await;
     }
     let restore = "SET GLOBAL slave_net_timeout=@quorate_net_timeout".to_owned();
     let start = statements.pop();
@@ -91,7 +96,7 @@ pub(super) async fn start(
             if matches!(failure, BatchError::Statement(index, _) if index >= lowered_from) {
                 run.change_all(&[restore]).await?;
             }
-            Err(run.fail(failure))
+            Err(failure)
         }
     }
 }

@@ -3,7 +3,6 @@
 
 use super::*;
 use crate::servers::my_cnf::because;
-use mysql_async::prelude::Queryable;
 use quorate_core::step::ServerCommand;
 use quorate_model::gtid::GtidSet;
 use quorate_session::{Account, Secret};
@@ -14,53 +13,6 @@ on_both! {
     a_rejected_login_gives_an_unknown_outcome_and_a_retry_fixes_it,
     a_server_never_gets_back_its_own_lost_transactions,
     a_primary_is_paired_only_once_its_partner_has_accepted_its_position,
-    a_reset_keeps_the_delay_and_the_heartbeat_period,
-    a_reset_keeps_temporary_tables,
-}
-
-async fn a_reset_keeps_temporary_tables(install: Install) {
-    let (primary, replica) = pair(&install).await;
-    let mut job = primary.root().await;
-    job.query_drop("SET SESSION binlog_format=STATEMENT").await.unwrap();
-    job.query_drop("CREATE TEMPORARY TABLE app.scratch (v INT)").await.unwrap();
-    job.query_drop("INSERT INTO app.scratch VALUES (77)").await.unwrap();
-    let (copy, copies) =
-        ("INSERT INTO app.t (v) SELECT v FROM app.scratch", "SELECT COUNT(*) FROM app.t WHERE v=77");
-    job.query_drop(copy).await.unwrap();
-    replica.until("the first copy", copies, |n| n == Some("1")).await;
-    replica.sql("STOP REPLICA SQL_THREAD").await;
-    job.query_drop(copy).await.unwrap();
-    let reset = Action::Tend(ServerCommand::ReceiveAnew { channel: channel() });
-    done(run(&executor(1), &replica.target().await, reset).await);
-    replica.until("the second copy", copies, |n| n == Some("2")).await;
-    if install.flavor == Flavor::MySql {
-        replica
-            .sql("SET GLOBAL super_read_only=OFF; CREATE DATABASE errant; SET GLOBAL super_read_only=ON")
-            .await;
-        let facts = replica.facts().await;
-        let set = facts.executed.written_by(&facts.identity);
-        let rebuild = Action::Tend(ServerCommand::RebuildWithout { channel: channel(), set: set.clone() });
-        let end = run(&executor(1), &replica.target().await, rebuild.clone()).await;
-        assert!(matches!(&end, StepEnd::Refused { why } if why.contains("temporary tables")), "{end}");
-        job.query_drop(copy).await.unwrap();
-        job.query_drop("DROP TEMPORARY TABLE app.scratch; INSERT INTO app.t (v) VALUES (77)").await.unwrap();
-        replica.until("the end of the job", copies, |n| n == Some("4")).await;
-        done(run(&executor(1), &replica.target().await, rebuild).await);
-        assert!(!replica.facts().await.executed.contains(&set));
-    }
-}
-
-async fn a_reset_keeps_the_delay_and_the_heartbeat_period(install: Install) {
-    let (_primary, replica) = pair(&install).await;
-    let options = match install.flavor {
-        Flavor::MySql => "REPLICATION SOURCE TO SOURCE_DELAY=60",
-        Flavor::MariaDb => "MASTER TO MASTER_DELAY=60, MASTER_HEARTBEAT_PERIOD=0.5",
-    };
-    replica.sql(&format!("STOP REPLICA; CHANGE {options}; START REPLICA")).await;
-    let reset = Action::Tend(ServerCommand::ReceiveAnew { channel: channel() });
-    done(run(&executor(1), &replica.target().await, reset).await);
-    let found = &replica.facts().await.channels[0];
-    assert_eq!((found.delay_s, found.heartbeat_period_ms, found.by_gtid), (60, Some(500), true));
 }
 
 /// MariaDB's receiver reports that it runs for a moment, before a source that is behind refuses it.

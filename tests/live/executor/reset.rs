@@ -1,0 +1,136 @@
+//! Tests the actions that reset a channel.
+
+use super::*;
+use mysql_async::prelude::Queryable;
+use quorate_core::step::ServerCommand;
+
+on_both! {
+    a_reset_keeps_temporary_tables,
+    a_reset_keeps_the_delay_and_the_heartbeat_period,
+    a_replica_that_cannot_open_its_relay_log_is_started_with_its_options,
+    an_unopened_relay_log_is_kept_while_the_source_is_down,
+}
+
+async fn a_reset_keeps_temporary_tables(install: Install) {
+    let (primary, replica) = pair(&install).await;
+    let mut job = primary.root().await;
+    job.query_drop("SET SESSION binlog_format=STATEMENT").await.unwrap();
+    job.query_drop("CREATE TEMPORARY TABLE app.scratch (v INT)").await.unwrap();
+    job.query_drop("INSERT INTO app.scratch VALUES (77)").await.unwrap();
+    let (copy, copies) =
+        ("INSERT INTO app.t (v) SELECT v FROM app.scratch", "SELECT COUNT(*) FROM app.t WHERE v=77");
+    job.query_drop(copy).await.unwrap();
+    replica.until("the first copy", copies, |n| n == Some("1")).await;
+    replica.sql("STOP REPLICA SQL_THREAD").await;
+    job.query_drop(copy).await.unwrap();
+    let reset = Action::Tend(ServerCommand::ReceiveAnew { channel: channel() });
+    done(run(&executor(1), &replica.target().await, reset).await);
+    replica.until("the second copy", copies, |n| n == Some("2")).await;
+    if install.flavor == Flavor::MySql {
+        replica
+            .sql("SET GLOBAL super_read_only=OFF; CREATE DATABASE errant; SET GLOBAL super_read_only=ON")
+            .await;
+        let facts = replica.facts().await;
+        let set = facts.executed.written_by(&facts.identity);
+        let rebuild = Action::Tend(ServerCommand::RebuildWithout { channel: channel(), set: set.clone() });
+        let end = run(&executor(1), &replica.target().await, rebuild.clone()).await;
+        assert!(matches!(&end, StepEnd::Refused { why } if why.contains("temporary tables")), "{end}");
+        job.query_drop(copy).await.unwrap();
+        job.query_drop("DROP TEMPORARY TABLE app.scratch; INSERT INTO app.t (v) VALUES (77)").await.unwrap();
+        replica.until("the end of the job", copies, |n| n == Some("4")).await;
+        done(run(&executor(1), &replica.target().await, rebuild).await);
+        assert!(!replica.facts().await.executed.contains(&set));
+    }
+}
+
+async fn delay(install: &Install, replica: &Server, seconds: u64) {
+    let options = match install.flavor {
+        Flavor::MySql => format!("REPLICATION SOURCE TO SOURCE_DELAY={seconds}"),
+        Flavor::MariaDb => format!("MASTER TO MASTER_DELAY={seconds}, MASTER_HEARTBEAT_PERIOD=0.5"),
+    };
+    replica.sql(&format!("STOP REPLICA; CHANGE {options}; START REPLICA")).await;
+}
+
+async fn options(replica: &Server) -> (u64, Option<u64>, bool) {
+    let found = &replica.facts().await.channels[0];
+    (found.delay_s, found.heartbeat_period_ms, found.by_gtid)
+}
+
+async fn a_reset_keeps_the_delay_and_the_heartbeat_period(install: Install) {
+    let (_primary, replica) = pair(&install).await;
+    delay(&install, &replica, 60).await;
+    let reset = Action::Tend(ServerCommand::ReceiveAnew { channel: channel() });
+    done(run(&executor(1), &replica.target().await, reset).await);
+    assert_eq!(options(&replica).await, (60, Some(500), true));
+    if install.flavor == Flavor::MySql {
+        replica
+            .sql("SET GLOBAL super_read_only=OFF; CREATE DATABASE errant; SET GLOBAL super_read_only=ON")
+            .await;
+        let facts = replica.facts().await;
+        let set = facts.executed.written_by(&facts.identity);
+        let rebuild = Action::Tend(ServerCommand::RebuildWithout { channel: channel(), set });
+        done(run(&executor(1), &replica.target().await, rebuild).await);
+        assert_eq!(options(&replica).await, (60, Some(500), true));
+    }
+}
+
+/// Restarts a replica with its position in a relay log that does not exist, as a crash can leave it.
+async fn lose_relay_log_position(install: &Install, replica: &mut Server) {
+    replica.sql("STOP REPLICA").await;
+    let file = replica.data().join("relay-log.info");
+    let is_in_file = file.exists();
+    if !is_in_file {
+        let update = "UPDATE mysql.slave_relay_log_info SET Relay_log_name='./gone.000099'";
+        replica.sql(&format!("SET GLOBAL super_read_only=OFF; SET sql_log_bin=0; {update}")).await;
+    }
+    replica.kill();
+    if is_in_file {
+        let text = std::fs::read_to_string(&file).unwrap();
+        std::fs::write(file, text.replacen(text.lines().nth(1).unwrap(), "./gone.000099", 1)).unwrap();
+    }
+    replica.boot().await;
+    assert!(replica.root().await.query_drop(install.translate("START REPLICA")).await.is_err());
+}
+
+async fn a_replica_that_cannot_open_its_relay_log_is_started_with_its_options(install: Install) {
+    let (primary, mut replica) = pair(&install).await;
+    delay(&install, &replica, 1).await;
+    let point = |wait| Action::Point {
+        channel: channel(),
+        options: primary.as_source(),
+        semi_sync_replica: None,
+        wait,
+    };
+    let starts = [
+        Action::StartReplication { channel: channel() },
+        Action::Tend(ServerCommand::Replicate { channel: channel(), on: true }),
+        point(true),
+        point(false),
+    ];
+    for (value, start) in (70..).zip(starts) {
+        lose_relay_log_position(&install, &mut replica).await;
+        primary.sql(&format!("INSERT INTO app.t (v) VALUES ({value})")).await;
+        done(run(&executor(1), &replica.target().await, start).await);
+        let count = format!("SELECT COUNT(*) FROM app.t WHERE v={value}");
+        replica.until("the new row", &count, |n| n == Some("1")).await;
+        assert_eq!(options(&replica).await, (1, Some(500), true));
+    }
+}
+
+async fn an_unopened_relay_log_is_kept_while_the_source_is_down(install: Install) {
+    let (mut primary, mut replica) = pair(&install).await;
+    delay(&install, &replica, 600).await;
+    primary.sql("INSERT INTO app.t (v) VALUES (70)").await;
+    let written = primary.facts().await.executed;
+    let began = Instant::now();
+    while !replica.facts().await.executed_or_received().contains(&written) {
+        assert!(began.elapsed() < WAIT_TIMEOUT, "DEADLINE MISSED: the row does not arrive");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    lose_relay_log_position(&install, &mut replica).await;
+    primary.kill();
+    let start = Action::Tend(ServerCommand::Replicate { channel: channel(), on: true });
+    let end = run(&executor(1), &replica.target().await, start).await;
+    assert!(matches!(&end, StepEnd::Refused { why } if why.contains("relay log")), "{end}");
+    assert_ne!(replica.facts().await.channels[0].read_position.0, "", "the channel was reset");
+}
