@@ -38,6 +38,7 @@ mod starts;
 mod stopped;
 mod stopping_primary;
 mod stuck_appliers;
+mod synced_binlogs;
 #[cfg(test)]
 mod tests;
 

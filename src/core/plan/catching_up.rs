@@ -91,7 +91,7 @@ impl CatchUp {
             let is_coming = channel.applier_running
                 && channel.receiver != Receiver::Stopped
                 && channel.receiver_error.is_none()
-                || state.starts_after_restart(&member.server, facts);
+                || state.starts_after_restart(&member.server, facts) && !state.is_left_alone(&member.server);
             // Only GTIDs that arrive without a delay or a filter show more than the lag does.
             let lacks_goal = channel.by_gtid
                 && channel.delay_s == 0
@@ -115,6 +115,12 @@ impl CatchUp {
             self.progress = (positions, now_ms);
         }
         let how = match (now_ms - self.progress.1, now_ms - self.began_ms) {
+            (NO_PROGRESS_MS.., _) if !channel.applier_running => {
+                format!(
+                    "has not replicated since its restart (see `quorate replica start {}`)",
+                    member.address
+                )
+            }
             (NO_PROGRESS_MS.., _) => {
                 format!("has applied nothing for {}", format_seconds(NO_PROGRESS_MS / 1_000))
             }
@@ -123,7 +129,7 @@ impl CatchUp {
         };
         let lag = backlog_s(channel).map(|behind_s| format!(", and is {} behind", format_seconds(behind_s)));
         Err(Refusal::Invalid(format!(
-            "{} {how}{}. Nothing was changed; run the command again",
+            "{} {how}{}. It was not returned; run the command again",
             member.address,
             lag.unwrap_or_default()
         )))

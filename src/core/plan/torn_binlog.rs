@@ -3,20 +3,27 @@
 //! Its next connection begins in the next file. If the source did not sync every commit, its tables may have transactions
 //! from beyond the tear, which the replica would skip without an error.
 
-use super::{
-    applied::{is_applied, restart_may_repeat},
-    opening::wrote_unsynced,
+use super::applied::{is_applied, restart_may_repeat};
+use crate::{
+    analysis::replica_evidence::is_at_torn_binlog,
+    replicated::{State, returns::SyncedBinlogs},
+    step::position::binlog_number,
+    structure::{Cluster, Member},
 };
-use crate::{analysis::replica_evidence::is_at_torn_binlog, structure::Cluster};
 use quorate_model::facts::{Channel, ServerFacts};
 
 /// Returns whether a receiver has stopped at a tear in the primary's binlog, behind which nothing can have committed. The
-/// log does not show how a replica has synced, so the tear of an intermediate source is left to an operator.
-pub(crate) fn may_pass(cluster: &Cluster, channel: &Channel, primary: &ServerFacts) -> bool {
+/// server may have written that file long ago, with other settings or as a replica.
+pub(crate) fn may_pass(state: &State, cluster: &Cluster, channel: &Channel, primary: &ServerFacts) -> bool {
+    let has_synced = |member: &Member| match state.replica_record(&member.server).synced_binlogs {
+        SyncedBinlogs::From(first) => binlog_number(&channel.read_position.0) >= Some(first),
+        SyncedBinlogs::Unknown | SyncedBinlogs::None => false,
+    };
     is_at_torn_binlog(channel)
-        && cluster.primary_member().is_some_and(|it| channel.is_from(&it.identity, &it.address))
+        && cluster
+            .primary_member()
+            .is_some_and(|it| channel.is_from(&it.identity, &it.address) && has_synced(it))
         && primary.syncs_every_commit()
-        && !wrote_unsynced(cluster)
         && !restart_may_repeat(channel)
 }
 
@@ -28,6 +35,7 @@ pub(crate) fn has_backlog(facts: &ServerFacts) -> bool {
 /// Returns whether a replica that could not be pointed at the primary should be tried again because of a tear. A second stop
 /// at the same place shows a damaged binlog, and not a crash.
 pub(crate) fn may_retry(
+    state: &State,
     cluster: &Cluster,
     (before, after): (&ServerFacts, &ServerFacts),
     primary: &ServerFacts,
@@ -39,13 +47,16 @@ pub(crate) fn may_retry(
                 .iter()
                 .any(|it| is_at_torn_binlog(it) && it.read_position == channel.read_position)
     };
-    after.channels.iter().any(|channel| may_pass(cluster, channel, primary) && !is_repeated(channel))
+    after.channels.iter().any(|channel| may_pass(state, cluster, channel, primary) && !is_repeated(channel))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::reseed::tests::{Fixture, written};
+    use crate::{
+        plan::reseed::tests::{Fixture, written},
+        samples::id,
+    };
     use quorate_model::{facts::Receiver, server::Flavor};
 
     #[test]
@@ -55,14 +66,17 @@ mod tests {
         let mut torn = healthy.clone();
         torn.channels[0].receiver = Receiver::Stopped;
         torn.channels[0].receiver_error = Some((1236, "binlog truncated in the middle of event".into()));
+        torn.channels[0].read_position.0 = "binlog.000001".into();
         let mut behind = torn.clone();
         behind.channels[0].received = written(Flavor::MariaDb, 1, 99);
         primary.durability = Some((1, 1));
-        let cluster = fixture.cluster();
-        assert!(may_retry(cluster, (&healthy, &torn), &primary));
-        assert!(may_retry(cluster, (&behind, &torn), &primary));
-        assert!(!may_retry(cluster, (&torn, &torn), &primary));
+        fixture.state.replica_record_mut(&id(1)).synced_binlogs = SyncedBinlogs::From(1);
+        let cluster = &fixture.cluster().clone();
+        let state = &fixture.state;
+        assert!(may_retry(state, cluster, (&healthy, &torn), &primary));
+        assert!(may_retry(state, cluster, (&behind, &torn), &primary));
+        assert!(!may_retry(state, cluster, (&torn, &torn), &primary));
         primary.durability = Some((0, 1));
-        assert!(!may_retry(cluster, (&healthy, &torn), &primary));
+        assert!(!may_retry(state, cluster, (&healthy, &torn), &primary));
     }
 }

@@ -264,7 +264,7 @@ pub(super) fn out_of_retries(cx: &Context<'_>) -> Vec<Finding> {
 pub(super) fn torn(cx: &Context<'_>) -> Vec<Finding> {
     let finding = |(member, facts): (&Member, &ServerFacts)| {
         let [channel] = &facts.channels[..] else { return None };
-        let is_due = torn_binlog::may_pass(cx.cluster, channel, cx.primary()?.1)
+        let is_due = torn_binlog::may_pass(cx.state, cx.cluster, channel, cx.primary()?.1)
             && channel.applier_running
             && !channel.has_until_condition;
         is_due.then_some(())?;
@@ -334,8 +334,9 @@ pub(super) fn stopped_by_restart(cx: &Context<'_>) -> Vec<Finding> {
     let finding = |(member, facts): (&Member, &ServerFacts)| {
         let channel =
             facts.channels.first().filter(|_| cx.state.starts_after_restart(&member.server, facts))?;
-        // An operator who has suspended repairs may be at work on this server.
-        (cx.may_repair() || needs_acker(cx, cx.primary()?)).then_some(())?;
+        // An operator who has suspended repairs may be at work on this server, unless they are returning it.
+        (cx.may_repair() || cx.state.is_returning(&member.server) || needs_acker(cx, cx.primary()?))
+            .then_some(())?;
         start(cx, (member, facts), Action::StartReplication { channel: channel.name.clone() })
     };
     cx.members().filter_map(finding).collect()

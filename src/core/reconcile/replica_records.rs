@@ -8,7 +8,7 @@ use crate::{
     replicated::{
         Change,
         relays::Relay,
-        returns::{Checkpoint, ReplicaRecord, is_started},
+        returns::{Checkpoint, ReplicaRecord, SyncedBinlogs, is_started},
     },
     structure::{Member, starts::has_lazy_redo},
 };
@@ -78,6 +78,7 @@ fn observed(cx: &Context<'_>, member: &Member, facts: &ServerFacts) -> Option<Re
     };
     let is_lazy =
         facts.durability.map_or(was_lazy, |it| facts.log_bin && has_lazy_redo(it) || is_ahead_in_file(it));
+    let is_unsynced = facts.durability.map_or(before.is_unsynced, |settings| settings != (1, 1));
     let primary = cx.primary().map(|(_, facts)| facts);
     Some(ReplicaRecord {
         lazy_redo_in: if is_in_doubt {
@@ -86,7 +87,11 @@ fn observed(cx: &Context<'_>, member: &Member, facts: &ServerFacts) -> Option<Re
             this_run(before.lazy_redo_in).filter(|_| is_lazy)
         },
         lazy_binlog: before.lazy_binlog.filter(|_| is_in_doubt || was_lazy && is_lazy),
-        is_unsynced: facts.durability.map_or(before.is_unsynced, |settings| settings != (1, 1)),
+        is_unsynced,
+        synced_binlogs: match is_unsynced && cx.state.feature_level >= SyncedBinlogs::LEVEL {
+            true => SyncedBinlogs::None,
+            false => before.synced_binlogs,
+        },
         has_crashed: is_in_doubt && before.has_crashed,
         relay: Some(match cx.is_primary(&member.server) {
             true => Relay::default(),

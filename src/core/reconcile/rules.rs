@@ -6,7 +6,7 @@ use super::{
     dead_connections, divergence, duplicates, exposure, group, history_losses, housekeeping,
     intent::{Response, Task},
     lazy_redo, members, prepared_xa, primary, repairs, replacements, replica_records, retirement,
-    returned_primary, semi_sync, starts, stopped, stopping_primary,
+    returned_primary, semi_sync, starts, stopped, stopping_primary, synced_binlogs,
 };
 
 /// One place where a rule applies.
@@ -261,6 +261,8 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
         lazy_redo::unknown_binlog,
     )
     .then(lazy_redo::record_binlog),
+    Rule::always(Pacing::record("record a server's first synced binlog"), synced_binlogs::unknown)
+        .then(synced_binlogs::record),
     // The wait lets a replica connect, which may then show that it has fetched its lost transactions again.
     Rule::always(
         Pacing::record("look for a crash with a lazy redo log").after(GRACE_MS).backoff(1_000, 5_000),

@@ -183,11 +183,22 @@ impl Drain {
 }
 
 impl State {
-    /// Returns whether a return is working on the server.
+    /// Returns the recorded work of drains and returns on a server.
+    pub(super) fn drains_of(&self, server: &ServerId) -> impl Iterator<Item = &DrainPart> {
+        self.drains.values().flat_map(|drain| &drain.parts).filter(move |part| part.servers.contains(server))
+    }
+
+    /// Returns whether the downtime or rule that expires at `until_ms` is an operator's, which a return leaves in place.
+    pub(super) fn outlasts_return(&self, server: &ServerId, until_ms: u64) -> bool {
+        self.drains_of(server).any(|drain| drain.kept_until_ms.contains(&until_ms))
+    }
+
+    /// Returns whether a return is working on the server, and will end any downtime that it has.
     pub(crate) fn is_returning(&self, server: &ServerId) -> bool {
         let returns =
             self.drains.values().filter(|it| it.goal == DrainGoal::Return && it.cancelled_by.is_none());
         returns.filter_map(|it| it.parts.get(it.current)).any(|part| part.servers.contains(server))
+            && self.downtimes.get(server).is_none_or(|it| !self.outlasts_return(server, it.until_ms))
     }
 
     /// Returns whether a downtime keeps Quorate from reconnecting a replica. A return ends the downtime only once the

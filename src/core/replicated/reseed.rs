@@ -301,7 +301,7 @@ impl Reseed {
         // The policy is a standing request, and is checked again before the copy.
         if self.attempts.is_empty()
             && self.automatic.is_none()
-            && !self.rewind.as_ref().is_some_and(|rewind| rewind.is_automatic)
+            && !self.is_automatic_rewind()
             && wall_ms.saturating_sub(self.started_wall_ms) > FIRST_COPY_WITHIN_MS
         {
             return Err(Refusal::Invalid(format!(

@@ -27,6 +27,8 @@ pub struct ReplicaRecord {
     pub checkpoint: Option<Checkpoint>,
     /// Whether it was last seen without settings that sync every commit.
     pub is_unsynced: bool,
+    #[serde(skip_serializing_if = "SyncedBinlogs::is_unknown")]
+    pub synced_binlogs: SyncedBinlogs,
     /// The start time of a run in which its tables could fall behind its binlog (`replicated::lazy_redo`).
     pub lazy_redo_in: Option<u64>,
     /// The number of a binlog that the server has written in that run.
@@ -37,6 +39,26 @@ pub struct ReplicaRecord {
     pub relay: Option<Relay>,
     /// Whether it replicates by position, and has a recent Pseudo-GTID marker.
     pub has_marker: bool,
+}
+
+/// The binlogs that a MariaDB server is known to have written with every commit synced.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SyncedBinlogs {
+    #[default]
+    Unknown,
+    /// It has been seen without those settings, and its binlogs have not been listed since.
+    None,
+    /// The one with this number, and all later ones.
+    From(u32),
+}
+
+impl SyncedBinlogs {
+    /// The feature level from which every node stores this.
+    pub const LEVEL: u32 = 14;
+
+    fn is_unknown(&self) -> bool {
+        *self == Self::Unknown
+    }
 }
 
 /// A count of a server's own transactions. A server that later has fewer has been restored from a backup.
@@ -75,8 +97,11 @@ pub struct ReturnedPrimary {
     pub executed: GtidSet,
 }
 
+/// MySQL's applier error if the server could not open the channel's relay log at its start.
+const NOT_OPENED: u32 = 13_124;
+
 pub(crate) fn is_started(channel: &Channel) -> bool {
-    channel.applier_running || channel.applier_error.is_some()
+    channel.applier_running || channel.applier_error.as_ref().is_some_and(|(code, _)| *code != NOT_OPENED)
 }
 
 impl State {

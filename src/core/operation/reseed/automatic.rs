@@ -1,4 +1,4 @@
-//! Holds an automatic reseed back, or ends it, in each turn before its first copy.
+//! Holds an automatic reseed or rewind back, or ends it, in each turn before it changes the data.
 
 use super::{Decision, NextAction, ReseedMachine, Turn, fail, wait};
 use crate::{
@@ -9,11 +9,9 @@ use crate::{
 impl ReseedMachine {
     pub(super) fn check_automatic(&mut self, turn: &Turn<'_>) -> Decision<()> {
         let Turn { state, cluster, reseed, member, readings, now_ms } = *turn;
-        let Some(record) = reseed.automatic.as_ref().filter(|_| reseed.attempts.is_empty()) else {
-            return Ok(());
-        };
         // The stage's own rules wait for a missing reading.
-        if let (Ok(facts), Ok((_, primary))) = (&readings.recipient, turn.primary())
+        if let Some(record) = reseed.automatic.as_ref().filter(|_| reseed.attempts.is_empty())
+            && let (Ok(facts), Ok((_, primary))) = (&readings.recipient, turn.primary())
             && let Some(doubt) = automatic::doubt(state, (cluster, member), &record.evidence, facts, primary)
         {
             return Err(fail(format!("{} is not erased automatically, because {doubt}", member.address)));

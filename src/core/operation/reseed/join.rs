@@ -152,7 +152,7 @@ fn ensure_replicating<'a>(
     };
     let channel = facts.channels.iter().find(|channel| is_from_primary(channel)).ok_or_else(point)?;
     // Stops at the same place show a damaged binlog, and not a crash.
-    let may_pass = torn_binlog::may_pass(turn.cluster, channel, primary_facts)
+    let may_pass = torn_binlog::may_pass(turn.state, turn.cluster, channel, primary_facts)
         && tears.iter().filter(|tear| **tear == channel.read_position).count() < TEAR_ATTEMPTS;
     tears.extend(may_pass.then(|| channel.read_position.clone()));
     let fatal =

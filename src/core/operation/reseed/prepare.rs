@@ -113,6 +113,9 @@ pub(super) fn wait_for_files(turn: &Turn<'_>) -> Decision<()> {
         Some(why) if errors.len() + majority(voters) > voters => {
             fail(format!("the errant transactions could not be saved on a majority of the nodes: {why}"))
         }
-        _ => wait("waiting for a majority of the nodes to save the errant transactions"),
+        _ => wait(format!(
+            "waiting for a majority of the nodes to read and save the errant transactions of {}",
+            reseed.address
+        )),
     })
 }

@@ -511,9 +511,12 @@ fn a_recipient_passes_the_torn_end_of_a_synced_binlog_after_its_backlog() {
             (World::at(Flavor::MariaDb, ReseedStage::CatchingUp), ReseedMachine::default());
         world.turn(&mut machine);
         world.fixture.facts(1).durability = Some((sync_binlog, 1));
+        world.fixture.state.replica_record_mut(&id(1)).synced_binlogs =
+            crate::replicated::returns::SyncedBinlogs::From(1);
         let applied = world.fixture.facts(1).executed.clone();
         world.fixture.facts(1).executed = written(Flavor::MariaDb, 1, 99);
         let channel = &mut world.fixture.facts(4).channels[0];
+        channel.read_position.0 = "binlog.000001".into();
         (channel.receiver, channel.received) = (Receiver::Stopped, written(Flavor::MariaDb, 1, 99));
         channel.receiver_error = Some((1236, "binlog truncated in the middle of event".into()));
         assert!(matches!(world.turn(&mut machine), NextAction::Wait(_)));

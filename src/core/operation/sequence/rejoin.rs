@@ -174,7 +174,7 @@ impl Rejoin {
     fn refusal(&self, state: &State, facts: &ServerFacts) -> Option<String> {
         let known = state.clusters.get(&self.task.cluster).zip(self.compared.as_deref());
         let may_retry = known.is_some_and(|(cluster, (before, primary))| {
-            torn_binlog::may_retry(cluster, (before, facts), primary)
+            torn_binlog::may_retry(state, cluster, (before, facts), primary)
         });
         rejoin::permanent_refusal(facts).filter(|_| !may_retry)
     }

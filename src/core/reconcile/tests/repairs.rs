@@ -10,6 +10,7 @@ use crate::{
         Change, Command, Ending, Job, JobKind, RecoveryKind, StepRecord,
         operation::{Operation, OperationStatus},
         recovery::{PassedOver, Revoked, StepResult, Undo},
+        returns::SyncedBinlogs,
         state::Rule,
     },
     samples::{self, id},
@@ -138,6 +139,8 @@ fn stopped_by_failed_failover(w: &mut World) {
 fn torn(w: &mut World) {
     out_of_retries(w);
     w.facts(1).durability = Some((1, 1));
+    w.replica_record(1).synced_binlogs = SyncedBinlogs::From(2);
+    w.facts(3).channels[0].read_position.0 = "binlog.000002".into();
     w.facts(3).channels[0].receiver_error = Some((1236, "binlog truncated in the middle of event".into()));
 }
 
@@ -286,7 +289,8 @@ pub const TABLES: &[Table] = &[
     ("pass the torn end of a binlog", &[
         ("the primary syncs every commit", torn, "Reconnect"),
         ("it does not", |w| { torn(w); w.facts(1).durability = Some((0, 1)) }, NOTHING),
-        ("it did not before its restart", |w| { torn(w); w.start(1).wrote_unsynced = true }, NOTHING),
+        ("it did not when it wrote that file", |w| { torn(w); w.replica_record(1).synced_binlogs = SyncedBinlogs::From(3) }, NOTHING),
+        ("that is not on record", |w| { torn(w); w.replica_record(1).synced_binlogs = SyncedBinlogs::Unknown }, NOTHING),
         ("the binlog is a replica's", |w| { w.follow(3, 2); torn(w); w.facts(2).durability = Some((1, 1)) }, NOTHING),
     ]),
     ("finish the restart of a receiver", &[

@@ -9,7 +9,7 @@ use crate::{
     replicated::{
         Change,
         drain::{DrainGoal, StartDrain},
-        returns::RaisedLimit,
+        returns::{RaisedLimit, SyncedBinlogs},
     },
     samples::id,
     structure::{MemberState, starts::WriteMode},
@@ -73,6 +73,16 @@ fn stopped(w: &mut World) {
 fn restarted_stopped(w: &mut World) {
     stopped(w);
     w.restart(3);
+}
+
+fn keep_downtime(w: &mut World) {
+    let until_ms = w.state.downtimes[&id(3)].until_ms;
+    w.state.drains.values_mut().for_each(|drain| drain.parts[0].kept_until_ms.push(until_ms));
+}
+
+fn syncing(w: &mut World) {
+    w.cluster().flavor = Flavor::MariaDb;
+    w.facts(3).durability = Some((1, 1));
 }
 
 /// Lets an operator run `quorate return` for server 3, which is in downtime.
@@ -152,6 +162,7 @@ pub(super) const TABLES: &[Table] = &[
         ("it has skip_replica_start", restarted_stopped, "StartReplication"),
         ("recoveries are disabled", |w| { restarted_stopped(w); w.cluster().recoveries.enabled = false }, NOTHING),
         ("recoveries are disabled, but commits wait", |w| { restarted_stopped(w); commits_wait(w); w.cluster().recoveries.enabled = false }, "StartReplication"),
+        ("it cannot open its relay log", |w| { restarted_stopped(w); w.facts(3).channels[0].applier_error = Some((13_124, String::new())) }, "StartReplication"),
         ("it replicates by position", |w| { restarted_stopped(w); w.facts(3).channels[0].by_gtid = false }, NOTHING),
         ("it has applied a commit that still waits", |w| { restarted_stopped(w); commits_wait(w); w.facts(3).executed = primary_gtids(11) }, "StartReplication"),
         ("it has what the primary has lost", |w| { restarted_stopped(w); w.facts(3).executed = primary_gtids(11) }, NOTHING),
@@ -160,6 +171,8 @@ pub(super) const TABLES: &[Table] = &[
         ("it had been stopped by a command", |w| { restarted_stopped(w); w.cluster().desired.stopped.entry(id(3)).or_default().applier = true }, NOTHING),
         ("it is in downtime", |w| { restarted_stopped(w); w.downtime(3) }, NOTHING),
         ("it is being returned", |w| { restarted_stopped(w); returning(w) }, "StartReplication"),
+        ("it is being returned while recoveries are disabled", |w| { restarted_stopped(w); returning(w); w.cluster().recoveries.enabled = false }, "StartReplication"),
+        ("the return keeps an operator's downtime", |w| { restarted_stopped(w); returning(w); keep_downtime(w) }, NOTHING),
         ("it is being returned, but was stopped on purpose", |w| { restarted_stopped(w); returning(w); w.cluster().desired.stopped.entry(id(3)).or_default().applier = true }, NOTHING),
     ]),
     ("make room for a semi-sync replica", &[
@@ -202,12 +215,19 @@ pub(super) const TABLES: &[Table] = &[
         ("only a synced binlog can overtake it", |w| w.facts(3).durability = Some((0, 2)), "lazy_redo_in: None"),
         ("a restart with other settings settles nothing", lazy_restart, "lazy_redo_in: Some(1)"),
         ("nor does a quarantine", |w| { lazy_restart(w); crashed(w); w.facts(3).channels[0].filtered = true }, "has_crashed: true"),
+        ("a server stops syncing", |w| { w.replica_record(3).synced_binlogs = SyncedBinlogs::From(1); w.facts(3).durability = Some((0, 1)) }, "synced_binlogs: None"),
         ("a replica has filters", |w| w.facts(3).channels[0].filtered = true, "has_replication_filters: true"),
         ("a shop's marker has arrived", |w| { w.inspect(3, "USAGE", &[]); w.access(3).has_marker = true }, "has_marker: true"),
     ]),
     ("record the binlog of a server with a lazy redo log", &[
         ("none is on record", |w| w.replica_record(3).lazy_redo_in = Some(1), "lazy_binlog: Some(2)"),
         ("the run has ended", lazy_restart, NOTHING),
+    ]),
+    ("record a server's first synced binlog", &[
+        ("none is on record", syncing, "synced_binlogs: From(2)"),
+        ("it has been seen unsynced", |w| { syncing(w); w.replica_record(3).synced_binlogs = SyncedBinlogs::None }, "synced_binlogs: From(3)"),
+        ("the group is held at level 13", |w| { syncing(w); w.state.feature_level = crate::samples::older_level(13) }, NOTHING),
+        ("it does not sync", |w| { syncing(w); w.facts(3).durability = Some((0, 1)) }, NOTHING),
     ]),
     ("look for a crash with a lazy redo log", &[
         ("such a server has restarted", lazy_restart, "FindCrash"),

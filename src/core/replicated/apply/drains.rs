@@ -172,11 +172,6 @@ impl State {
         Ok(DrainStage::Running { epoch, earlier_downtimes, new_rules })
     }
 
-    /// Returns the recorded work of drains and returns on a server.
-    fn drains_of(&self, server: &ServerId) -> impl Iterator<Item = &DrainPart> {
-        self.drains.values().flat_map(|drain| &drain.parts).filter(move |part| part.servers.contains(server))
-    }
-
     /// Returns whether a server has the promotion rule that a drain has given it, which a return ends.
     pub fn is_drained(&self, server: &ServerId) -> bool {
         let until_ms = self
@@ -214,7 +209,7 @@ impl State {
             };
         let is_kept = |state: &Self, server, until_ms| match failure {
             Some(_) => part.until_ms != Some(until_ms),
-            None => state.drains_of(server).any(|drain| drain.kept_until_ms.contains(&until_ms)),
+            None => state.outlasts_return(server, until_ms),
         };
         // A refusal means that the server has been forgotten, and its downtime and its rule with it.
         for (server, earlier) in downtimes {

@@ -297,7 +297,10 @@ impl State {
         if !is_in_order {
             return refuse(format!("the update does not fit reseed {id} in its stage {}", stage.name()));
         }
-        if matches!(update, ReseedUpdate::Save { .. } | ReseedUpdate::BeginCopy(_)) {
+        if matches!(
+            update,
+            ReseedUpdate::Save { .. } | ReseedUpdate::BeginCopy(_) | ReseedUpdate::BeginRewind { .. }
+        ) {
             self.check_automatic_step(cluster, reseed, self.log_time_ms)?;
         }
         match update {

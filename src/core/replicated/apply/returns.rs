@@ -9,7 +9,7 @@ use crate::{
     replicated::{
         EventKind, State,
         lazy_redo::TableDoubt,
-        returns::{RaisedLimit, ReplicaRecord, ReturnedPrimary},
+        returns::{RaisedLimit, ReplicaRecord, ReturnedPrimary, SyncedBinlogs},
     },
     structure::{Member, MemberState, rejoin_tasks::REBUILD_ADVICE},
 };
@@ -104,6 +104,12 @@ impl State {
     /// Ends the doubt about a server's tables, after a reseed or on an operator's word. Returns whether it had crashed.
     pub(super) fn trust_tables(&mut self, server: &ServerId) -> bool {
         self.baselines.remove(server);
+        // Its binlogs may be numbered anew.
+        if let Some(record) = self.replica_records.get_mut(server)
+            && record.synced_binlogs != SyncedBinlogs::None
+        {
+            record.synced_binlogs = SyncedBinlogs::Unknown;
+        }
         if self.replica_record(server).lazy_redo_in.is_none() {
             return false;
         }

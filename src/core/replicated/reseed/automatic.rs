@@ -24,7 +24,7 @@ pub struct Automatic {
 /// Why an automatic reseed may not start or go on now.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 pub enum Hold {
-    #[error("the policy auto_reseed_after_ms is off")]
+    #[error("the policy no longer allows it")]
     PolicyOff,
     #[error("{0}")]
     Suspended(Box<Refusal>),
@@ -77,9 +77,12 @@ impl State {
         }
     }
 
-    /// Checks that an automatic reseed may take the next step towards its first copy. Once the data is erased, only
-    /// finishing helps.
+    /// Checks that an automatic reseed or rewind may take the next step towards its first change of the data. After that,
+    /// only finishing helps.
     pub fn check_automatic_step(&self, cluster: &Cluster, reseed: &Reseed, now_ms: u64) -> Result<(), Hold> {
+        if reseed.is_automatic_rewind() && reseed.stage <= ReseedStage::Saving {
+            return self.check_rewind_allowed(cluster, &reseed.server);
+        }
         let Some(automatic) = reseed.automatic.as_ref().filter(|_| reseed.attempts.is_empty()) else {
             return Ok(());
         };
@@ -106,6 +109,18 @@ impl State {
         if self.policy_of(&cluster.id).auto_reseed_after_ms == 0 {
             return Err(Hold::PolicyOff);
         }
+        self.check_not_held(cluster, server)
+    }
+
+    pub(super) fn check_rewind_allowed(&self, cluster: &Cluster, server: &ServerId) -> Result<(), Hold> {
+        match self.rewinds_automatically(cluster) {
+            true => self.check_not_held(cluster, server),
+            false => Err(Hold::PolicyOff),
+        }
+    }
+
+    /// Checks that no operator has asked that the server be left alone for now.
+    fn check_not_held(&self, cluster: &Cluster, server: &ServerId) -> Result<(), Hold> {
         if self.downtimes.contains_key(server) {
             return Err(Hold::Downtime);
         }

@@ -4,9 +4,13 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use super::Reseed;
 use crate::{
     replicated::State,
-    structure::rejoin_tasks::{DueRewind, RejoinCause, RejoinTask, RejoinTaskStage},
+    structure::{
+        Cluster,
+        rejoin_tasks::{DueRewind, RejoinCause, RejoinTask, RejoinTaskStage},
+    },
 };
 use quorate_model::{rewind::Tail, server::ServerId};
 
@@ -23,28 +27,34 @@ pub struct Rewind {
     pub holders: BTreeSet<ServerId>,
 }
 
+impl Reseed {
+    pub fn is_automatic_rewind(&self) -> bool {
+        self.rewind.as_ref().is_some_and(|rewind| rewind.is_automatic)
+    }
+}
+
 impl State {
+    pub(super) fn rewinds_automatically(&self, cluster: &Cluster) -> bool {
+        let policy = self.policy_of(&cluster.id);
+        policy.auto_rewind && policy.rejoin
+    }
+
     /// Returns the evidence with which the server of a rejoin task is to be rewound, as soon as nothing holds it.
     pub fn due_rewind(&self, task: &RejoinTask) -> Option<&DueRewind> {
         let (cluster, server) = (self.clusters.get(&task.cluster)?, &task.target.server);
-        let policy = self.policy_of(&cluster.id);
         cluster.due_rewinds.get(server).filter(|due| {
             due.task == task.id
                 && (task.semi_sync || task.cause == RejoinCause::LeftBehind)
                 && matches!(task.stage, RejoinTaskStage::Quarantined { .. })
                 && cluster.members.get(server).is_some_and(|member| member.is_quarantined())
-                && policy.auto_rewind
-                && policy.rejoin
+                && self.rewinds_automatically(cluster)
         })
     }
 
     /// Like [`Self::due_rewind`], unless an operator has asked that the server be left alone for now.
     pub fn rewind_to_start(&self, task: &RejoinTask) -> Option<&DueRewind> {
         let (cluster, server) = (self.clusters.get(&task.cluster)?, &task.target.server);
-        self.due_rewind(task).filter(|_| {
-            !self.downtimes.contains_key(server)
-                && self.suspension_refusal(cluster).or_else(|| self.lock_refusal(cluster, server)).is_none()
-        })
+        self.due_rewind(task).filter(|_| self.check_rewind_allowed(cluster, server).is_ok())
     }
 
     /// Returns whether a server is being rewound, or is about to be without an operator.

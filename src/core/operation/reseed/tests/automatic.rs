@@ -178,3 +178,26 @@ fn only_an_automatic_rewind_outlasts_the_absence_of_its_server() {
         assert_eq!(matches!(later, NextAction::Wait(_)), is_automatic, "{later:?}");
     }
 }
+
+#[test]
+fn an_automatic_rewind_yields_to_an_operator_until_it_begins_to_undo() {
+    let mut world = World::at(Flavor::MySql, ReseedStage::Isolating);
+    let (mut reseed, tail) =
+        (world.reseed().clone(), Box::new(crate::plan::reseed::tests::empty_tail(world.flavor)));
+    reseed.rewind =
+        Some(crate::replicated::reseed::rewind::Rewind { is_automatic: true, tail, holders: [].into() });
+    let mut next = |world: &World, stage| {
+        reseed.stage = stage;
+        format!(
+            "{:?}",
+            ReseedMachine::default().next(&world.fixture.state, &reseed, &world.fixture.readings, 0)
+        )
+    };
+    let is_held = |action: String| action.contains("waiting, because");
+    assert!(!is_held(next(&world, ReseedStage::Saving)));
+    world.fixture.cluster().recoveries.enabled = false;
+    assert!(is_held(next(&world, ReseedStage::Saving)));
+    assert!(!is_held(next(&world, ReseedStage::Rewinding)));
+    world.fixture.state.policy.auto_rewind = false;
+    assert_eq!(next(&world, ReseedStage::Saving), "Commit(Cancel)");
+}
