@@ -72,6 +72,8 @@ rules! {
     RecipientStaysInService = 12,
     /// A return keeps a promotion rule that was set after the drain.
     ReturnKeepsLaterRule = 13,
+    /// A return keeps a longer downtime that was set after the drain.
+    ReturnKeepsLaterDowntime = 14,
     /// A silent acker stays retired after it is forgotten.
     ForgottenAckerStaysRetired = 13,
     /// Host names in the policy match regardless of capitals.

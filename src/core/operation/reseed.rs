@@ -189,7 +189,8 @@ impl ReseedMachine {
         // Nothing would start an automatic rewind again, so it outlasts the absence of its server or of the primary.
         let is_away = readings.recipient.is_err() || readings.primary(cluster).is_none();
         if is_away && reseed.is_automatic_rewind() {
-            (self.progress_ms, self.failure) = (now_ms, None);
+            self.progress_ms = now_ms;
+            self.failure.take_if(|_| reseed.stage == ReseedStage::Isolating);
         }
         let decision = match reseed.stage {
             ReseedStage::LeavingSemiSync => self.leave_semi_sync(&turn),

@@ -4,25 +4,17 @@
 //! from beyond the tear, which the replica would skip without an error.
 
 use super::applied::{is_applied, restart_may_repeat};
-use crate::{
-    analysis::replica_evidence::is_at_torn_binlog,
-    replicated::{State, returns::SyncedBinlogs},
-    step::position::binlog_number,
-    structure::{Cluster, Member},
-};
+use crate::{analysis::replica_evidence::is_at_torn_binlog, replicated::State, structure::Cluster};
 use quorate_model::facts::{Channel, ServerFacts};
 
 /// Returns whether a receiver has stopped at a tear in the primary's binlog, behind which nothing can have committed. The
 /// server may have written that file long ago, with other settings or as a replica.
 pub(crate) fn may_pass(state: &State, cluster: &Cluster, channel: &Channel, primary: &ServerFacts) -> bool {
-    let has_synced = |member: &Member| match state.replica_record(&member.server).synced_binlogs {
-        SyncedBinlogs::From(first) => binlog_number(&channel.read_position.0) >= Some(first),
-        SyncedBinlogs::Unknown | SyncedBinlogs::None => false,
-    };
     is_at_torn_binlog(channel)
-        && cluster
-            .primary_member()
-            .is_some_and(|it| channel.is_from(&it.identity, &it.address) && has_synced(it))
+        && cluster.primary_member().is_some_and(|it| {
+            channel.is_from(&it.identity, &it.address)
+                && state.has_synced_since(&it.server, &channel.read_position.0)
+        })
         && primary.syncs_every_commit()
         && !restart_may_repeat(channel)
 }
@@ -55,6 +47,7 @@ mod tests {
     use super::*;
     use crate::{
         plan::reseed::tests::{Fixture, written},
+        replicated::returns::SyncedBinlogs,
         samples::id,
     };
     use quorate_model::{facts::Receiver, server::Flavor};

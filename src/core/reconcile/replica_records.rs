@@ -89,7 +89,7 @@ fn observed(cx: &Context<'_>, member: &Member, facts: &ServerFacts) -> Option<Re
         lazy_binlog: before.lazy_binlog.filter(|_| is_in_doubt || was_lazy && is_lazy),
         is_unsynced,
         synced_binlogs: match is_unsynced && cx.state.feature_level >= SyncedBinlogs::LEVEL {
-            true => SyncedBinlogs::None,
+            true => SyncedBinlogs::UnsyncedIn(this_run(before.synced_binlogs.unsynced_run())?),
             false => before.synced_binlogs,
         },
         has_crashed: is_in_doubt && before.has_crashed,

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::{State, recovery::Waiver};
-use crate::{refusal::Refusal, structure::Suspension};
+use crate::{migrate::ApplyRule, refusal::Refusal, structure::Suspension};
 use quorate_model::server::{ClusterId, ServerId};
 
 /// The maximum number of running drains. As many ended ones are kept for their clients.
@@ -188,9 +188,13 @@ impl State {
         self.drains.values().flat_map(|drain| &drain.parts).filter(move |part| part.servers.contains(server))
     }
 
-    /// Returns whether the downtime or rule that expires at `until_ms` is an operator's, which a return leaves in place.
+    /// Returns whether the downtime or rule that expires at `until_ms` is an operator's, which a return leaves in place. A
+    /// drain has found it, or it lasts longer than every drain.
     pub(super) fn outlasts_return(&self, server: &ServerId, until_ms: u64) -> bool {
+        let by_drains = self.drains_of(server).filter_map(|part| part.until_ms).max();
         self.drains_of(server).any(|drain| drain.kept_until_ms.contains(&until_ms))
+            || ApplyRule::ReturnKeepsLaterDowntime.holds_at(self.feature_level)
+                && by_drains.is_some_and(|last| until_ms > last)
     }
 
     /// Returns whether a return is working on the server, and will end any downtime that it has.

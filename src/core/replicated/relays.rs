@@ -5,7 +5,11 @@ use serde::{Deserialize, Serialize};
 
 use super::{State, recovery::Revoked};
 use crate::structure::{Cluster, Member};
-use quorate_model::{channel_setup::ChannelSetup, facts::ServerFacts, server::ServerId};
+use quorate_model::{
+    channel_setup::ChannelSetup,
+    facts::{Channel, ServerFacts},
+    server::ServerId,
+};
 
 /// What a replica does to the transactions that it passes on.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,7 +35,15 @@ impl Relay {
                 (Some(own), Some(of_primary)) => own != of_primary,
                 _ => self.has_binlog_filters,
             },
-            delay_s: facts.channels.iter().map(|channel| channel.delay_s).max().unwrap_or(0),
+            delay_s: facts.channels.iter().map(|channel| self.delay_of(channel)).max().unwrap_or(0),
+        }
+    }
+
+    /// Returns a channel's delay. MariaDB keeps it in one file with the applier's position, and a crash can empty that.
+    pub fn delay_of(self, channel: &Channel) -> u64 {
+        match !channel.applier_running && channel.executed_position.0.is_empty() {
+            true => channel.delay_s.max(self.delay_s),
+            false => channel.delay_s,
         }
     }
 }

@@ -4,7 +4,10 @@
 use serde::{Deserialize, Serialize};
 
 use super::{State, relays::Relay};
-use crate::structure::{Cluster, starts::WriteMode};
+use crate::{
+    step::position::binlog_number,
+    structure::{Cluster, starts::WriteMode},
+};
 use quorate_model::{
     facts::{Channel, ServerFacts, is_same_start},
     gtid::GtidSet,
@@ -46,15 +49,31 @@ pub struct ReplicaRecord {
 pub enum SyncedBinlogs {
     #[default]
     Unknown,
-    /// It has been seen without those settings, and its binlogs have not been listed since.
-    None,
-    /// The one with this number, and all later ones.
+    /// It was seen without those settings in the run with this start time, and its binlogs have not been listed since.
+    UnsyncedIn(u64),
+    /// The one with this number and all later ones, but not the one before.
     From(u32),
+    /// All that the nodes have seen it write, which begin with this number.
+    AllFrom(u32),
 }
 
 impl SyncedBinlogs {
     /// The feature level from which every node stores this.
     pub const LEVEL: u32 = 14;
+
+    pub(crate) fn unsynced_run(self) -> Option<u64> {
+        match self {
+            Self::UnsyncedIn(started_at_s) => Some(started_at_s),
+            Self::Unknown | Self::From(_) | Self::AllFrom(_) => None,
+        }
+    }
+
+    pub(crate) fn first(self) -> Option<u32> {
+        match self {
+            Self::From(first) | Self::AllFrom(first) => Some(first),
+            Self::Unknown | Self::UnsyncedIn(_) => None,
+        }
+    }
 
     fn is_unknown(&self) -> bool {
         *self == Self::Unknown
@@ -107,6 +126,21 @@ pub(crate) fn is_started(channel: &Channel) -> bool {
 impl State {
     pub fn replica_record(&self, server: &ServerId) -> ReplicaRecord {
         self.replica_records.get(server).copied().unwrap_or_default()
+    }
+
+    /// Returns whether a MariaDB server is known to have synced every commit to the binlog `file`, and to all later ones.
+    pub fn has_synced_since(&self, server: &ServerId, file: &str) -> bool {
+        self.replica_record(server)
+            .synced_binlogs
+            .first()
+            .is_some_and(|first| binlog_number(file) >= Some(first))
+    }
+
+    /// Returns whether no crash can have cost a MariaDB source what it has sent on this channel. A replica's crash can
+    /// erase the channel's position.
+    pub fn has_synced_for(&self, source: &ServerId, channel: &Channel) -> bool {
+        matches!(self.replica_record(source).synced_binlogs, SyncedBinlogs::AllFrom(_))
+            || self.has_synced_since(source, &channel.read_position.0)
     }
 
     /// Returns whether a replica's applier ran before its restart, and has not been started since, as with

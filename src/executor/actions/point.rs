@@ -13,7 +13,7 @@ use super::{
     receiver::{ReplicationSyntax, channel},
     reset, sessions, silent_source,
 };
-use crate::batch::{BatchError, StepRun, done};
+use crate::batch::{StepRun, done};
 use quorate_core::{
     analysis::replica_evidence::is_connection_error,
     plan::applied::{has_delayed_relay_log, is_applied, start_would_lose},
@@ -142,18 +142,19 @@ async fn change_source(
     statements.extend(settings.restore_filters(profile, name));
     statements.extend(transactions_writable(run));
     statements.push(syntax.control("START", "", name));
-    facts = match (send(run, statements.clone(), wait).await, before) {
-        // The change deletes the relay log of a stopped channel anyway.
-        (Err(failure), Some(found)) if !keep_applier && reset::cannot_open_channel(&failure) => {
-            run.note("the server could not open the channel's relay log, so the channel was reset");
-            statements.splice(..0, reset::statements(run, found).await?);
-            send(run, statements, wait).await
-        }
-        (result, _) => result,
-    }
-    .map_err(|failure| run.fail(failure))?;
     if wait {
+        facts = match (run.change(&statements).await, before) {
+            // The change deletes the relay log of a stopped channel anyway.
+            (Err(failure), Some(found)) if !keep_applier && reset::cannot_open_channel(&failure) => {
+                run.note("the server could not open the channel's relay log, so the channel was reset");
+                statements.splice(..0, reset::statements(run, found).await?);
+                run.change_all(&statements).await?
+            }
+            (result, _) => result.map_err(|failure| run.fail(failure))?,
+        };
         facts = wait_connected(run, name, facts, &mut settings).await?;
+    } else {
+        facts = silent_source::start(run, statements).await?;
     }
     // Skipped for an acker: its source counts it, and a failover is waiting for this step.
     if wait && semi_sync != Some(true) && (is_mariadb || ends_transaction) {
@@ -163,14 +164,6 @@ async fn change_source(
         facts = make_read_only(run, facts).await?;
     }
     Ok(done(admit_readers(run, facts).await?))
-}
-
-/// Runs statements that end with the start of a channel. Unless the step will `wait` for it, the source may be silent.
-async fn send(run: &mut StepRun<'_>, statements: Vec<String>, wait: bool) -> Result<ServerFacts, BatchError> {
-    match wait {
-        true => run.change(&statements).await,
-        false => silent_source::try_start(run, statements).await,
-    }
 }
 
 /// Switches off the `offline_mode` that a fence has left on, now that the server is a read-only replica.

@@ -22,7 +22,10 @@ pub(super) fn cannot_open_channel(failure: &BatchError) -> bool {
 pub(super) async fn statements(run: &mut StepRun<'_>, found: &Channel) -> Result<[String; 2], StepEnd> {
     let (profile, syntax) = (run.profile()?, run.syntax()?);
     let prefix = change::option_prefix(&profile);
-    let mut kept = vec![format!("{prefix}_DELAY={}", found.delay_s)];
+    let recorded = run
+        .options
+        .about_channels(&run.target().address, |known, it| known.state.replica_record(&it.server).relay);
+    let mut kept = vec![format!("{prefix}_DELAY={}", recorded.unwrap_or_default().delay_of(found))];
     kept.extend(
         found.heartbeat_period_ms.map(|ms| format!("{prefix}_HEARTBEAT_PERIOD={:.3}", ms as f64 / 1000.0)),
     );
@@ -47,15 +50,31 @@ pub(super) async fn after_failed_start(
     let Some(found) = facts.channel(name).filter(|it| it.by_gtid && cannot_open_channel(&failure)) else {
         return Err(run.fail(failure));
     };
-    // MariaDB's start would have deleted the relay log too, and the caller has allowed for that.
-    if run.flavor() == Flavor::MySql {
-        let checked = source::read(run, &found.source).await.and_then(|it| can_resend(&it, facts, found));
-        checked.map_err(|why| {
-            run.refuse(format!("it cannot open its relay log, which is kept because {} {why}", found.source))
-        })?;
-    }
+    check_can_resend(run, facts, found).await.map_err(|why| {
+        run.refuse(format!("it cannot open its relay log, which is kept because {} {why}", found.source))
+    })?;
     let statements = statements(run, found).await?;
     run.change_all(&statements).await?;
     run.note("it could not open its relay log, so it fetches the transactions again");
     Ok(())
+}
+
+/// Checks that the source has whatever the relay log may hold. The error text is meant to follow its address.
+async fn check_can_resend(run: &mut StepRun<'_>, facts: &ServerFacts, found: &Channel) -> Result<(), String> {
+    if run.flavor() == Flavor::MariaDb {
+        // After a crash, MariaDB shows too little of what it has received.
+        let has_synced = run
+            .options
+            .about_channels(&found.source, |known, it| Some(known.state.has_synced_for(&it.server, found)));
+        if has_synced != Some(true) {
+            return Err(
+                "is not known to have synced every commit, and may have lost what only this relay log has"
+                    .into(),
+            );
+        }
+        if !found.read_position.0.is_empty() {
+            return source::check_has_relay_log(run, facts, found).await;
+        }
+    }
+    can_resend(&source::read(run, &found.source).await?, facts, found)
 }

@@ -2,7 +2,14 @@
 
 use super::*;
 use mysql_async::prelude::Queryable;
-use quorate_core::step::ServerCommand;
+use quorate_core::{
+    replicated::{
+        relays::Relay,
+        returns::{ReplicaRecord, SyncedBinlogs},
+    },
+    samples,
+    step::ServerCommand,
+};
 
 on_both! {
     a_reset_keeps_temporary_tables,
@@ -92,27 +99,50 @@ async fn lose_relay_log_position(install: &Install, replica: &mut Server) {
     assert!(replica.root().await.query_drop(install.translate("START REPLICA")).await.is_err());
 }
 
+/// Returns an executor whose log says how the first server has synced, and that the second one is delayed by a second.
+fn knowing(install: &Install, servers: [&Server; 2], synced_binlogs: SyncedBinlogs) -> Executor {
+    let (mut state, mut cluster) = (samples::state(), samples::cluster(install.flavor, 2));
+    for (number, server) in (1..).zip(servers) {
+        cluster.members.get_mut(&samples::id(number)).unwrap().address = server.address();
+        let relay = Some(Relay { delay_s: 1, ..Relay::default() });
+        state
+            .replica_records
+            .insert(samples::id(number), ReplicaRecord { synced_binlogs, relay, ..ReplicaRecord::default() });
+    }
+    state.clusters.insert(cluster.id.clone(), cluster);
+    executor(1).with_state(std::sync::Arc::new(move |read| read(&state)))
+}
+
 async fn a_replica_that_cannot_open_its_relay_log_is_started_with_its_options(install: Install) {
     let (primary, mut replica) = pair(&install).await;
     delay(&install, &replica, 1).await;
-    let point = |wait| Action::Point {
-        channel: channel(),
-        options: primary.as_source(),
-        semi_sync_replica: None,
-        wait,
-    };
+    let options_of_source = primary.as_source();
     let starts = [
         Action::StartReplication { channel: channel() },
         Action::Tend(ServerCommand::Replicate { channel: channel(), on: true }),
-        point(true),
-        point(false),
+        Action::Point { channel: channel(), options: options_of_source, semi_sync_replica: None, wait: true },
     ];
+    let executor = knowing(&install, [&primary, &replica], SyncedBinlogs::AllFrom(1));
     for (value, start) in (70..).zip(starts) {
         lose_relay_log_position(&install, &mut replica).await;
         primary.sql(&format!("INSERT INTO app.t (v) VALUES ({value})")).await;
-        done(run(&executor(1), &replica.target().await, start).await);
+        done(run(&executor, &replica.target().await, start).await);
         let count = format!("SELECT COUNT(*) FROM app.t WHERE v={value}");
         replica.until("the new row", &count, |n| n == Some("1")).await;
+        assert_eq!(options(&replica).await, (1, Some(500), true));
+    }
+    if install.flavor == Flavor::MariaDb {
+        replica.kill();
+        std::fs::write(replica.data().join("relay-log.info"), "").unwrap();
+        replica.boot().await;
+        let (target, start) = (replica.target().await, Action::StartReplication { channel: channel() });
+        let in_doubt = knowing(&install, [&primary, &replica], SyncedBinlogs::From(99));
+        let end = run(&in_doubt, &target, start.clone()).await;
+        assert!(
+            matches!(&end, StepEnd::Refused { why } if why.contains("not known to have synced")),
+            "{end}"
+        );
+        done(run(&executor, &target, start).await);
         assert_eq!(options(&replica).await, (1, Some(500), true));
     }
 }
@@ -128,9 +158,10 @@ async fn an_unopened_relay_log_is_kept_while_the_source_is_down(install: Install
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     lose_relay_log_position(&install, &mut replica).await;
+    let executor = knowing(&install, [&primary, &replica], SyncedBinlogs::AllFrom(1));
     primary.kill();
     let start = Action::Tend(ServerCommand::Replicate { channel: channel(), on: true });
-    let end = run(&executor(1), &replica.target().await, start).await;
+    let end = run(&executor, &replica.target().await, start).await;
     assert!(matches!(&end, StepEnd::Refused { why } if why.contains("relay log")), "{end}");
     assert_ne!(replica.facts().await.channels[0].read_position.0, "", "the channel was reset");
 }

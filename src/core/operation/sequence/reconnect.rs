@@ -66,9 +66,10 @@ impl Reconnection {
             && may_attach().is_some()
     }
 
-    fn record_start(&mut self) -> NextAction {
+    fn record_start(&mut self, note: &str) -> NextAction {
         let address = &self.target.address;
-        let text = format!("started replication on {address}, which its restart had left stopped");
+        let started = format!("started replication on {address}, which its restart had left stopped");
+        let text = if note.is_empty() { started } else { format!("{started}; {note}") };
         self.phase = Phase::Recorded;
         let (cluster, server) = (Some(self.cluster.clone()), Some(address.to_string()));
         NextAction::Commit(Change::Note { kind: EventKind::Maintenance, cluster, server, text })
@@ -101,7 +102,7 @@ impl Sequence for Reconnection {
                 };
                 NextAction::run(&self.target, action, RESTART_TIMEOUT_MS)
             }
-            (Phase::Sent, Ok(_)) if was_stopped => self.record_start(),
+            (Phase::Sent, Ok(report)) if was_stopped => self.record_start(&report.note),
             (Phase::Sent, Err(failure)) if was_stopped => return Err(failure.why),
             (Phase::Sent, Ok(_)) | (Phase::Recorded, _) => NextAction::Done(String::new()),
             (Phase::Sent, Err(ActionFailure { why, may_land: false })) if !only_start => return Err(why),

@@ -106,7 +106,7 @@ impl State {
         self.baselines.remove(server);
         // Its binlogs may be numbered anew.
         if let Some(record) = self.replica_records.get_mut(server)
-            && record.synced_binlogs != SyncedBinlogs::None
+            && record.synced_binlogs.unsynced_run().is_none()
         {
             record.synced_binlogs = SyncedBinlogs::Unknown;
         }
