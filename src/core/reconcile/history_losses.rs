@@ -257,9 +257,9 @@ pub(super) fn record_if_ahead(cx: &Context<'_>, _subject: &str, response: Respon
 }
 
 /// Finds holders that could not be read when the history loss was recorded, and that turn out to have none of the
-/// lost transactions.
-pub(super) fn cleared_holders(cx: &Context<'_>) -> Vec<Finding> {
-    let cleared = |(server, recorded): (&ServerId, &HistoryLoss)| {
+/// lost transactions. Also finds members that have since fetched them from a holder.
+pub(super) fn changed_holders(cx: &Context<'_>) -> Vec<Finding> {
+    let changed = |(server, recorded): (&ServerId, &HistoryLoss)| {
         let may_change = match recorded.is_accepted {
             true => cx.state.feature_level >= rewind::LEVEL,
             false => cx.is_primary(server),
@@ -270,12 +270,17 @@ pub(super) fn cleared_holders(cx: &Context<'_>) -> Vec<Finding> {
                 || recorded.is_accepted
                     && cx.cluster.members.get(holder).is_some_and(|it| !it.is_in_service())
         };
-        let loss = HistoryLoss {
-            holders: recorded.holders.iter().filter(|it| stays(it)).cloned().collect(),
-            ..recorded.clone()
+        let has_fetched = |(member, facts): &(&Member, &ServerFacts)| {
+            !recorded.is_accepted
+                && member.server != *server
+                && member.source.as_ref().is_some_and(|source| recorded.holders.contains(source))
+                && !recorded.disputed_on(facts).is_empty()
         };
+        let added = cx.members().filter(has_fetched).map(|(member, _)| &member.server);
+        let holders = recorded.holders.iter().filter(|it| stays(it)).chain(added).cloned().collect();
+        let loss = HistoryLoss { holders, ..recorded.clone() };
         let member = cx.cluster.members.get(server).filter(|_| may_change && loss != *recorded)?;
         Some(Finding::new(propose(cx, member, loss)))
     };
-    cx.cluster.history_losses.iter().find_map(cleared).into_iter().collect()
+    cx.cluster.history_losses.iter().find_map(changed).into_iter().collect()
 }

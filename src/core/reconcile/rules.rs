@@ -254,7 +254,7 @@ pub(super) const CLUSTER_RULES: &[Rule] = &[
     .then(history_losses::record_if_ahead),
     Rule::always(
         Pacing::record("record which replicas hold lost transactions"),
-        history_losses::cleared_holders,
+        history_losses::changed_holders,
     ),
     Rule::always(
         Pacing::record("record the binlog of a server with a lazy redo log"),

@@ -60,6 +60,13 @@ fn with_lost_history(w: &mut World) {
     w.cluster().history_losses.insert(id(1), loss);
 }
 
+fn below_a_holder(w: &mut World) {
+    with_lost_history(w);
+    replica_ahead(w);
+    w.follow(3, 2);
+    w.cluster().history_losses.get_mut(&id(1)).unwrap().holders.remove(&id(3));
+}
+
 /// Makes the primary restart read-only without the transactions that the replicas have.
 fn trimmed(w: &mut World) {
     let (kept, holders) = (primary_gtids(10), [id(2), id(3)].into());
@@ -176,6 +183,8 @@ pub(super) const TABLES: &[Table] = &[
     ]),
     ("record which replicas hold lost transactions", &[
         ("one has none of them", |w| { with_lost_history(w); replica_ahead(w) }, "RecordHistoryLoss"),
+        ("one has fetched them from a holder", |w| { below_a_holder(w); w.facts(3).executed = primary_gtids(12) }, "RecordHistoryLoss"),
+        ("it has not yet", below_a_holder, NOTHING),
         ("that one cannot be read", |w| { with_lost_history(w); replica_ahead(w); w.kill(3) }, NOTHING),
     ]),
     ("make the primary writable", &[
