@@ -45,13 +45,11 @@ pub async fn evidence(
     let statements = topology.server(1).keeps_general_log().then(|| statements(topology)).transpose()?;
     let others = other_clusters(env).await?;
     let is_own = |object: &Value| !others.contains(&object["cluster"]);
-    let recoveries = list(group, &["recoveries", "--limit", "1000"]).await;
-    let recoveries: Option<Vec<Value>> = recoveries.map(|all| all.into_iter().filter(is_own).collect());
+    let (recoveries, events) = recoveries_and_events(group, is_own).await;
     let has_failed_over =
         recoveries.iter().flatten().any(|r| r["kind"] == "failover" && r["state"] == "succeeded");
     // A recorded failover excuses a loss only if the clients have seen another primary.
     let has_other_writer = acks.iter().any(|ack| ack.server != 1);
-    let events = events_where(group, is_own).await;
     // Last, because the group may react to a primary that is started again.
     let held = contents_by_server(env).await?;
     let running = topology.servers.iter().filter(|server| server.is_running());
@@ -207,6 +205,28 @@ async fn policy(group: &Group) -> Value {
 
 async fn list(group: &Group, args: &[&str]) -> Option<Vec<Value>> {
     query_any_node(group, args).await?.as_array().cloned()
+}
+
+/// Returns the wanted recoveries and events as of one moment. A refused failover is tried again and again, so one may
+/// begin or end between the two requests.
+async fn recoveries_and_events(
+    group: &Group,
+    is_wanted: impl Fn(&Value) -> bool,
+) -> (Option<Vec<Value>>, Option<Vec<Event>>) {
+    let read = async || -> Option<Vec<Value>> {
+        Some(list(group, &["recoveries", "--limit", "1000"]).await?.into_iter().filter(&is_wanted).collect())
+    };
+    let stages = |all: &Option<Vec<Value>>| -> Vec<[Value; 2]> {
+        all.iter().flatten().map(|it| [it["id"].clone(), it["state"].clone()]).collect()
+    };
+    let (mut recoveries, mut attempts) = (read().await, 1);
+    loop {
+        let (events, later) = (events_where(group, &is_wanted).await, read().await);
+        if stages(&later) == stages(&recoveries) || attempts == 5 {
+            return (recoveries, events);
+        }
+        (recoveries, attempts) = (later, attempts + 1);
+    }
 }
 
 /// Queries the leader or, if that fails, any node's local copy of the state.
