@@ -104,7 +104,7 @@ impl State {
     /// Ends the doubt about a server's tables, after a reseed or on an operator's word. Returns whether it had crashed.
     pub(super) fn trust_tables(&mut self, server: &ServerId) -> bool {
         self.baselines.remove(server);
-        // Its binlogs may be numbered anew.
+        // A reset or a restore may have restarted the numbering of its binlogs, so they are listed again.
         if let Some(record) = self.replica_records.get_mut(server)
             && record.synced_binlogs.unsynced_run().is_none()
         {
